@@ -33,20 +33,20 @@ public final class ClusterClient: Sendable {
   /// - Throws: ``RoostError`` if the configuration is invalid or the client's thread can't be
   ///   started.
   public convenience init(_ configuration: ClientConfiguration = ClientConfiguration()) throws {
-    try self.init(configuration, lookUp: nil)
+    try self.init(configuration, resolver: .shared)
   }
 
   /// Creates a client that uses a custom DNS resolver or connects to in-process nodes.
   package init(
     _ configuration: ClientConfiguration,
-    lookUp: HostResolver? = nil,
+    resolver: Resolver = .shared,
     inProcessNodes: (any InProcessNodes)? = nil,
     retaining node: (any Sendable)? = nil
   ) throws {
     self.node = node
-    var endpoints: [AddressBook.Endpoint] = []
+    var endpoints: [Destination] = []
     for text in configuration.endpoints where inProcessNodes == nil {
-      guard let endpoint = AddressBook.Endpoint(text) else { throw Self.invalidEndpoint(text) }
+      guard let endpoint = Destination(text) else { throw Self.invalidEndpoint(text) }
       endpoints.append(endpoint)
     }
     guard !configuration.endpoints.isEmpty else { throw Self.invalidEndpoint("") }
@@ -74,7 +74,7 @@ public final class ClusterClient: Sendable {
         endpoints,
         settings,
         event: configuration.hooks.event,
-        lookUp: lookUp ?? HostName.lookUp,
+        resolver: resolver,
         inProcessNodes: inProcessNodes,
         certificates: certificates,
         tokenFile: configuration.tokenFile

@@ -8,6 +8,18 @@ extension ClientMachine {
   /// The time for which a node that has timed out isn't subject to the response timeout.
   private static let slowPeriod = Duration.seconds(10)
 
+  /// Records that a connection attempt is waiting for the endpoint's address.
+  package mutating func didStartLookup(for link: LinkID, now: Instant) {
+    if let index = endpoint(of: link) { endpoints[index].state = .resolving(since: now) }
+  }
+
+  /// Starts the connect timeout, now that the endpoint's address is known.
+  package mutating func didFinishLookup(for link: LinkID, now: Instant) {
+    guard let index = endpoint(of: link) else { return }
+    endpoints[index].state = .connecting(since: now)
+    endpoints[index].clearTimeouts()
+  }
+
   /// Starts the handshake on a newly established connection.
   package mutating func didConnect(
     _ link: LinkID,
@@ -234,6 +246,10 @@ extension ClientMachine {
         sendProbe(to: index, into: &effects)
       } else if endpoints[index].timedOutAt == nil {
         endpoints[index].timedOutAt = now
+      } else if case .resolving = endpoints[index].state {
+        // The lookup continues, and a later attempt gets its result.
+        effects.closes.append(link)
+        failEndpoint(index, because: "DNS lookup timed out", now: now, into: &effects)
       } else {
         endpoints[index].slowUntil = now.advanced(by: Self.slowPeriod)
         effects.closes.append(link)

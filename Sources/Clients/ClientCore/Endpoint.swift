@@ -4,6 +4,7 @@ package import RoostBase
 package struct Endpoint: Sendable {
   enum State: Sendable {
     case idle
+    case resolving(since: Instant)
     case connecting(since: Instant)
     case handshaking(since: Instant)
     case open
@@ -80,7 +81,8 @@ package struct Endpoint: Sendable {
     let margin = 4 * roundTripNanoseconds
     switch state {
     case .idle: return .distantFuture
-    case .connecting(let since): return since.advanced(by: settings.connectTimeout)
+    case .resolving(let since), .connecting(let since):
+      return since.advanced(by: settings.connectTimeout)
     case .handshaking(let since):
       return since.advanced(by: settings.connectTimeout).advanced(byNanoseconds: margin)
     case .open:

@@ -62,9 +62,8 @@ final class NodeDriver {
   private var server: Server
   /// The open sockets, indexed by connection slot.
   private var sockets: [SocketState?] = []
-  private let resolver: DNSResolver
-  /// The peer address of each connection that is waiting for a DNS lookup.
-  private var awaitingDNS: [ConnectionID: String] = [:]
+  /// The outbound connections that are waiting for an address.
+  private var lookups: [ConnectionID: Resolver.Lookup] = [:]
   /// The receiver of a backup, from the first attempt to restore one until the cluster exists.
   private var backupReceiver: BackupReceiver?
   /// The TLS certificates, or `nil` if TLS is disabled.
@@ -97,7 +96,6 @@ final class NodeDriver {
     certificates = try configuration.loadCertificates()
     self.configuration = configuration
     self.loop = loop
-    resolver = DNSResolver(loop)
     memoryMonitor = MemoryMonitor(configuration.limits)
     self.inProcessClients = inProcessClients
     self.events = events
@@ -207,7 +205,7 @@ final class NodeDriver {
     if faults != nil { applyFaults(now: start) }
     for event in ready { handleReadiness(event) }
     if ready.contains(where: { $0.token == Token.listener }) { acceptConnections() }
-    if !awaitingDNS.isEmpty { connectResolvedPeers() }
+    if !lookups.isEmpty { connectResolvedPeers() }
     pollInProcessClients()
     let recorder = application.monitor?.recorder
     do throws(NodeError) {
@@ -227,7 +225,9 @@ final class NodeDriver {
     if faults?.checksInvariants == true, let violation = server.invariantViolation {
       fatalError(violation)
     }
-    return min(next.nanoseconds, faults?.nextDeadline ?? .max)
+    var deadline = min(next.nanoseconds, faults?.nextDeadline ?? .max)
+    for lookup in lookups.values { deadline = min(deadline, lookup.deadline) }
+    return deadline
   }
 
   private func measureMemory(now: UInt64) {
@@ -342,7 +342,10 @@ final class NodeDriver {
     case .send(let id): send(id)
     case .connect(let id, let peer): connect(id, peer)
     case .close(let id):
-      awaitingDNS[id] = nil
+      lookups[id] = nil
+      if let socket = socketState(id), let address = socket.address, let peer = socket.peer {
+        didFail(address, of: peer)
+      }
       if socketState(id) != nil { sockets[id.slot] = nil }
       pipes.removeValue(forKey: id.token)?.close(at: .node)
     case .inspect(let id):
@@ -485,30 +488,28 @@ final class NodeDriver {
     guard faults?.blockedAddresses.contains(peer) != true else {
       return server.didDisconnect(id, because: "injected network partition")
     }
-    if let address = SocketAddress(peer) { return connect(id, to: address, peer: peer) }
-    guard let name = HostName(peer) else {
-      return server.didDisconnect(id, because: "invalid address '\(peer)'")
-    }
-    do throws(SystemError) {
-      try resolver.resolve(name, for: id)
-      awaitingDNS[id] = peer
-    } catch {
-      server.didDisconnect(id, because: error.reason)
+    switch Destination(peer) {
+    case nil: server.didDisconnect(id, because: "invalid address '\(peer)'")
+    case .address(let address)?: connect(id, to: address, peer: peer)
+    case .name(let name)?:
+      lookups[id] = Resolver.shared.lookUp(name) { [weak loop] in loop?.wakeUp() }
     }
   }
 
   private func connectResolvedPeers() {
-    for (id, result) in resolver.takeResults() {
-      guard let name = awaitingDNS.removeValue(forKey: id) else { continue }
-      switch result {
-      case .success(let addresses):
-        // Pick at random so that retries don't get stuck on an unreachable address.
-        let index = Int(SystemRandom.next() % UInt64(addresses.count))
-        connect(id, to: addresses[index], peer: name)
-      case .failure(let error):
+    for (id, lookup) in lookups {
+      do throws(HostName.LookupError) {
+        guard let address = try Resolver.shared.address(from: lookup) else { continue }
+        connect(id, to: address, peer: "\(lookup.name)")
+      } catch {
         server.didDisconnect(id, because: "DNS lookup failed: \(error.reason)")
       }
+      lookups[id] = nil
     }
+  }
+
+  private func didFail(_ address: SocketAddress, of peer: String) {
+    if case .name(let name)? = Destination(peer) { Resolver.shared.didFail(address, of: name) }
   }
 
   private func connect(
@@ -526,6 +527,7 @@ final class NodeDriver {
       if let hint = server.memberHint(for: id) { channel.offerProtocol(hint) }
       try add(SocketState(id, channel, to: address, peer: peer))
     } catch {
+      didFail(address, of: peer)
       server.didDisconnect(id, because: error.reason, wasRefused: error.isConnectionRefused)
     }
   }

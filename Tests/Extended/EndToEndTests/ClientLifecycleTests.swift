@@ -99,24 +99,26 @@ import Testing
     defer { servers.shutDown() }
     _ = try await servers.leader()
     let lookupResults = Mutex([["unix:/nowhere", servers.endpoint(1)]])
-    let lookupCount = Mutex(0)
     var configuration = servers.configuration()
     configuration.endpoints = ["kv.example.org:7401"]
-    let cluster = try ClusterClient(configuration) {
-      name throws(HostName.LookupError) in
-      lookupCount.withLock { $0 += 1 }
+    let resolver = Resolver { name throws(HostName.LookupError) in
       let addresses = lookupResults.withLock { $0.count > 1 ? $0.removeFirst() : $0[0] }
       guard !addresses.isEmpty else { throw HostName.LookupError(reason: "no such name") }
       return addresses.compactMap { SocketAddress($0) }
     }
+    let cluster = try ClusterClient(configuration, resolver: resolver)
     try await cluster.put("k", 1)
-    #expect(lookupCount.withLock { $0 } == 1, "trying the second address should not need a lookup")
+    // The known addresses stay in use while lookups fail.
+    lookupResults.withLock { $0 = [[]] }
+    servers.crash(1)
+    try servers.start(1)
+    try await cluster.put("k", 1)
     servers.crash(1)
     let newEndpoint = servers.alternateEndpoint(1)
     lookupResults.withLock { $0 = [[], [newEndpoint]] }
     try servers.start(1, at: newEndpoint)
     try await cluster.put("k", 2)
-    #expect(lookupCount.withLock { $0 } >= 3)
+    #expect(lookupResults.withLock { $0 } == [[newEndpoint]])
   }
 
   @Test func resolvesLocalhostAndRejectsInvalidHostnames() throws {

@@ -55,7 +55,7 @@ final class RecordedClients: Sendable {
     settings.identity = .session(ttl: patience)
     settings.quorumTimeout = timeout
     let endpoints = configuration.endpoints
-    let parsedEndpoints = endpoints.compactMap { AddressBook.Endpoint($0) }
+    let parsedEndpoints = endpoints.compactMap { Destination($0) }
     let engine = try ClientEngine(
       names: endpoints,
       parsedEndpoints,

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostClientCore
+import RoostPlatform
 public import RoostValues
 package import RoostWire
 
@@ -33,7 +34,7 @@ extension Admin {
   /// Returns the status of a node that may still be starting.
   private func waitForNode(at address: String) async throws -> MemberState {
     let (clock, deadline) = (cluster.clock, cluster.callDeadline)
-    guard AddressBook.Endpoint(address) != nil else { throw ClusterClient.invalidEndpoint(address) }
+    guard Destination(address) != nil else { throw ClusterClient.invalidEndpoint(address) }
     while true {
       do { return try await state(ofNodeAt: address) } catch let error as RoostError {
         guard !cluster.didClose.hasHappened else { throw RoostError.closed }

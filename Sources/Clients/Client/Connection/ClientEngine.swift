@@ -41,8 +41,10 @@ actor ClientEngine: LoopDriver {
   private var readBuffer = [UInt8](repeating: 0, count: 1 << 16)
   private(set) var dispatcher = NoticeDispatcher()
   private let names: [String]
-  private var addressBook: AddressBook
-  private let lookUp: HostResolver
+  private let destinations: [Destination]
+  private let resolver: Resolver
+  /// The connections that are waiting for an address.
+  private var lookups: [LinkID: (lookup: Resolver.Lookup, endpoint: Int)] = [:]
   /// The TLS certificates, or `nil` for plaintext connections.
   private var certificates: TLSCertificates?
   private let onEvent: (@Sendable (ClientHooks.Event) -> Void)?
@@ -60,10 +62,10 @@ actor ClientEngine: LoopDriver {
 
   init(
     names: [String],
-    _ endpoints: [AddressBook.Endpoint],
+    _ destinations: [Destination],
     _ settings: ClientSettings,
     event: (@Sendable (ClientHooks.Event) -> Void)? = nil,
-    lookUp: @escaping HostResolver = HostName.lookUp,
+    resolver: Resolver = .shared,
     inProcessNodes: (any InProcessNodes)? = nil,
     certificates: TLSCertificates? = nil,
     tokenFile: String? = nil
@@ -77,8 +79,8 @@ actor ClientEngine: LoopDriver {
     self.certificates = certificates
     self.inProcessNodes = inProcessNodes
     self.names = names
-    addressBook = AddressBook(endpoints)
-    self.lookUp = lookUp
+    self.destinations = destinations
+    self.resolver = resolver
     onEvent = event
     self.tokenFile = tokenFile.map { TokenFile($0) }
     var machine = ClientMachine(
@@ -291,11 +293,12 @@ actor ClientEngine: LoopDriver {
   private func runTurn(_ ready: [Readiness]) -> UInt64? {
     for readiness in ready { handle(readiness) }
     readPipes()
+    openResolvedLinks()
     let now = self.now
     refreshToken(now: now)
     if now >= machine.nextDeadline { machine.tick(now: now, into: &effects) }
     performEffects()
-    return machine.nextDeadline.nanoseconds
+    return lookups.values.reduce(machine.nextDeadline.nanoseconds) { min($0, $1.lookup.deadline) }
   }
 
   private func readPipes() {
@@ -347,16 +350,16 @@ actor ClientEngine: LoopDriver {
       return fail(id, endpoint, because: reason)
     }
     guard let link = links.removeValue(forKey: id) else { return }
-    addressBook.didFail(link.address, of: link.endpoint)
+    didFail(link.address, of: link.endpoint)
     fail(id, link.endpoint, because: reason)
   }
 
   /// Closes a connection at the state machine's request.
   private func close(_ id: LinkID) {
     pipes.removeValue(forKey: id)?.pipe.close(at: .client)
-    addressBook.removeWaiter(id)
+    lookups[id] = nil
     guard let link = links.removeValue(forKey: id) else { return }
-    addressBook.didFail(link.address, of: link.endpoint)
+    if !isClosed { didFail(link.address, of: link.endpoint) }
     let failure = isClosed ? "the client is closed" : machine.reports[link.endpoint].failure
     onEvent?(.disconnected(names[link.endpoint], reason: failure ?? "closed by client"))
   }
@@ -416,11 +419,31 @@ actor ClientEngine: LoopDriver {
       onEvent?(.connected(names[endpoint]))
       return machine.didConnect(id, now: self.now, into: &effects)
     }
-    switch addressBook.address(of: endpoint, for: id) {
-    case .connect(let address): open(id, endpoint, address)
-    case .lookUp(let name): startLookUp(of: name, endpoint)
-    case .wait: break
+    // The name server may be down by the time that the other endpoints are needed.
+    defer { for case .name(let name) in destinations { resolver.prefetch(name) } }
+    switch destinations[endpoint] {
+    case .address(let address): open(id, endpoint, address)
+    case .name(let name):
+      lookups[id] = (resolver.lookUp(name) { [weak loop] in loop?.wakeUp() }, endpoint)
+      machine.didStartLookup(for: id, now: self.now)
     }
+  }
+
+  private func openResolvedLinks() {
+    for (id, (lookup, endpoint)) in lookups {
+      do throws(HostName.LookupError) {
+        guard let address = try resolver.address(from: lookup) else { continue }
+        machine.didFinishLookup(for: id, now: self.now)
+        open(id, endpoint, address)
+      } catch {
+        fail(id, endpoint, because: "DNS lookup failed: \(error.reason)")
+      }
+      lookups[id] = nil
+    }
+  }
+
+  private func didFail(_ address: SocketAddress, of endpoint: Int) {
+    if case .name(let name) = destinations[endpoint] { resolver.didFail(address, of: name) }
   }
 
   private func open(_ id: LinkID, _ endpoint: Int, _ address: SocketAddress) {
@@ -428,7 +451,7 @@ actor ClientEngine: LoopDriver {
     // Check the resolved address, because a host name can resolve to anything.
     guard tokenFile == nil || certificates != nil || address.isLoopback else {
       fail(id, endpoint, because: TokenFile.plaintextRefusal)
-      return addressBook.didFail(address, of: endpoint)
+      return didFail(address, of: endpoint)
     }
     do throws(SystemError) {
       // Pick up rotated certificates. If the new files are invalid, keep using the old ones.
@@ -442,7 +465,7 @@ actor ClientEngine: LoopDriver {
       links[id] = Link(stream: stream, address: address, endpoint: endpoint)
     } catch {
       fail(id, endpoint, because: error.reason.lowercasedFirst)
-      addressBook.didFail(address, of: endpoint)
+      didFail(address, of: endpoint)
     }
   }
 
@@ -450,34 +473,6 @@ actor ClientEngine: LoopDriver {
   private func fail(_ id: LinkID, _ endpoint: Int, because reason: String) {
     onEvent?(.disconnected(names[endpoint], reason: reason))
     machine.didDisconnect(id, because: reason, now: self.now, into: &effects)
-  }
-
-  private func startLookUp(of name: HostName, _ endpoint: Int) {
-    let lookUp = lookUp
-    do throws(SystemError) {
-      try Thread.start(named: "roost-lookup") {
-        let result = Result { () throws(HostName.LookupError) in try lookUp(name) }
-        self.supervisor.start { await self.didLookUp(endpoint, result) }
-      }
-    } catch {
-      didLookUp(endpoint, .failure(HostName.LookupError(reason: "\(error)")))
-    }
-  }
-
-  private func didLookUp(
-    _ endpoint: Int,
-    _ result: Result<[SocketAddress], HostName.LookupError>
-  ) {
-    let addresses = (try? result.get()) ?? []
-    let links = addressBook.didLookUp(endpoint, addresses)
-    guard !isClosed else { return }
-    for link in links {
-      if let address = addresses.first {
-        open(link, endpoint, address)
-      } else if case .failure(let error) = result {
-        fail(link, endpoint, because: "DNS lookup failed: \(error.reason)")
-      }
-    }
   }
 
   private func flush(_ id: LinkID) {
