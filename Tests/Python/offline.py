@@ -6,6 +6,7 @@ import inspect
 import multiprocessing
 import os
 import pickle
+import queue
 import socket
 import tempfile
 import threading
@@ -15,7 +16,7 @@ from unittest import mock
 import roost
 
 import frozen
-from support import ROOT, background, expect_error, free_port
+from support import ROOT, background, expect_error, free_port, wait_until
 
 
 def client_of(listener):
@@ -198,6 +199,25 @@ def check_hung_renewal():
         assert lock.lost.wait(120)
         resume.set()
         expect_error(roost.LockLost, lock.check)
+
+
+def check_resolver():
+    """Checks that the last result outlasts a failed or hung lookup, but not a changed address."""
+    answers = queue.Queue()
+
+    def look_up(*_, **__):
+        if not (addresses := answers.get()):
+            raise socket.gaierror("the name server is down")
+        return [(0, 0, 0, "", (address, 0)) for address in addresses]
+
+    resolver = roost._resolver.Resolver("node")
+    with mock.patch("socket.getaddrinfo", look_up):
+        expect_error(socket.timeout, lambda: resolver.addresses(0))
+        for answer in (["10.0.0.1"], []):
+            answers.put(answer)
+            assert [resolver.addresses(120) for _ in range(3)] == [["10.0.0.1"]] * 3
+        answers.put(["10.0.0.2"])
+        wait_until(lambda: resolver.addresses(120) == ["10.0.0.2"], "the new address")
 
 
 def run_forked(function):

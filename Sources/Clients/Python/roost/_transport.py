@@ -20,6 +20,7 @@ import uuid
 from typing import NamedTuple
 
 from ._errors import Error, PermissionDenied, Unavailable, response_error
+from ._resolver import Resolver
 from ._settings import Address, Target
 from ._values import JSON
 
@@ -117,6 +118,7 @@ class Transport:
         # The index of the node that requests try first.
         self.preferred = jitter.randrange(len(self.addresses))
         self._idle = [collections.deque[socket.socket]() for _ in self.addresses]
+        self._resolvers = {host: Resolver(host) for host, port in self.addresses if port}
         self._pid = os.getpid()
         self._trusts_clock = True
 
@@ -238,7 +240,7 @@ class Transport:
 
     def connect(self, index: int, timeout: float) -> socket.socket:
         address = self.addresses[index]
-        sock = _dial(address, timeout)
+        sock = self._dial(address, timeout)
         if address.port and (context := self.credentials.context()):
             return context.wrap_socket(sock, server_hostname=address.host)
         return sock
@@ -250,6 +252,28 @@ class Transport:
         headers.update(request.headers, **self.credentials.headers())
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         return f"{request.method} {request.path} HTTP/1.1\r\n{lines}\r\n".encode() + body
+
+    def _dial(self, address: Address, timeout: float) -> socket.socket:
+        if address.port is None:
+            with socket.socket(socket.AF_UNIX) as sock:
+                sock.settimeout(timeout)
+                sock.connect(address.host)
+                return sock.dup()
+        # The name server may be down by the time that the other nodes are needed.
+        for resolver in self._resolvers.values():
+            resolver.prefetch()
+        resolver = self._resolvers[address.host]
+        hosts = resolver.addresses(timeout)
+        while True:
+            host = hosts.pop(0)
+            try:
+                sock = socket.create_connection((host, address.port), timeout)
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                return sock
+            except OSError as error:
+                resolver.did_fail(host)
+                if not hosts or isinstance(error, socket.timeout):
+                    raise
 
     def _take_idle(self, index: int, timeout: float) -> socket.socket | None:
         if self._pid != os.getpid():
@@ -281,25 +305,6 @@ def _may_have_happened(error: Error, earlier: bool) -> bool:
     if error.code in ("conditionFailed", "fenced", "leaseNotFound", "lockBusy", "lockTimedOut"):
         return error.may_have_happened
     return earlier or error.may_have_happened
-
-
-def _dial(address: Address, timeout: float) -> socket.socket:
-    if address.port is None:
-        with socket.socket(socket.AF_UNIX) as sock:
-            sock.settimeout(timeout)
-            sock.connect(address.host)
-            return sock.dup()
-    hosts = [str(record[4][0]) for record in socket.getaddrinfo(*address, type=socket.SOCK_STREAM)]
-    # A name can stand for several nodes, of which the first may be frozen.
-    jitter.shuffle(hosts)
-    while True:
-        try:
-            sock = socket.create_connection((hosts.pop(), address.port), timeout)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            return sock
-        except OSError as error:
-            if not hosts or isinstance(error, socket.timeout):
-                raise
 
 
 def _is_readable(sock: socket.socket) -> bool:
