@@ -3,8 +3,6 @@ import RoostWire
 
 /// Connection setup, input processing, and failover.
 extension ClientMachine {
-  /// The limit on a measured round trip in nanoseconds, which may include a pause of either side.
-  private static let maxRoundTrip: UInt64 = 400_000_000
   /// The time for which a node that has timed out isn't subject to the response timeout.
   private static let slowPeriod = Duration.seconds(10)
 
@@ -28,7 +26,7 @@ extension ClientMachine {
   ) {
     guard let index = endpoint(of: link) else { return }
     if case .connecting(let since) = endpoints[index].state {
-      endpoints[index].roundTripNanoseconds = min(now.nanoseconds(since: since), Self.maxRoundTrip)
+      endpoints[index].measureRoundTrip(since: since, now: now)
     }
     endpoints[index].state = .handshaking(since: now)
     endpoints[index].lastReceivedAt = now
@@ -89,7 +87,7 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) throws(WireError) {
     if case .handshaking(let since) = endpoints[index].state, input.count >= HelloReply.byteCount {
-      endpoints[index].roundTripNanoseconds = min(now.nanoseconds(since: since), Self.maxRoundTrip)
+      endpoints[index].measureRoundTrip(since: since, now: now)
       try handleHelloReply(HelloReply(decoding: &input), from: index, now: now, into: &effects)
     }
     let limit = FrameHeader.bodyLimit
@@ -183,7 +181,7 @@ extension ClientMachine {
         }
       return failEndpoint(index, because: reason, now: now, into: &effects)
     }
-    endpoints[index].state = .open
+    endpoints[index].didOpen()
     endpoints[index].node = reply.node
     endpoints[index].failure = nil
     endpoints[index].clusterTime = reply.clusterTime
@@ -250,12 +248,21 @@ extension ClientMachine {
         // The lookup continues, and a later attempt gets its result.
         effects.closes.append(link)
         failEndpoint(index, because: "DNS lookup timed out", now: now, into: &effects)
+      } else if !endpoints[index].isOpen, endpoints[index].extendAttempt(now: now) {
+        passOver(index, now: now, into: &effects)
       } else {
         endpoints[index].slowUntil = now.advanced(by: Self.slowPeriod)
         effects.closes.append(link)
         failEndpoint(index, because: "timed out", now: now, into: &effects)
       }
     }
+  }
+
+  /// Stops waiting for an endpoint that is either distant or dead, while its attempt continues.
+  private mutating func passOver(_ index: Int, now: Instant, into effects: inout ClientEffects) {
+    rotateEndpoint(from: index, now: now)
+    if index == candidateIndex { probeCandidate(after: index, now: now, into: &effects) }
+    if endpoints.contains(where: \.isOpen) { failUnreachableCalls(index, now: now, into: &effects) }
   }
 
   /// Requests a node's status with correlation ID 0, which no call uses.

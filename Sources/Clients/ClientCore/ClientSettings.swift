@@ -14,6 +14,7 @@ package struct ClientSettings: Hashable, Sendable {
   /// The timeout for connecting to an endpoint.
   ///
   /// The handshake that follows has its own timeout of the same length, plus four round trips.
+  /// After a timeout, the next attempts may take longer, but calls still move on after this time.
   package var connectTimeout = Duration.milliseconds(450)
   /// The time to wait for data from a node before sending a liveness probe.
   ///

@@ -14,6 +14,8 @@ package struct Endpoint: Sendable {
   ///
   /// If the client's own process was suspended, the node's response is already in the socket.
   private static let gracePeriod = Duration.milliseconds(50)
+  /// The limit on a measured round trip in nanoseconds, which may include a pause of either side.
+  private static let maxRoundTrip: UInt64 = 400_000_000
 
   package let address: String
   /// The node ID from the most recent handshake.
@@ -50,9 +52,15 @@ package struct Endpoint: Sendable {
   /// The cluster time that the node reported at the local time `openedAt`.
   var clusterTime = ClusterTime.zero
   var openedAt = Instant(nanoseconds: 0)
+  /// The number of times that a connection attempt may continue after a timeout.
+  private var maxExtensionCount = 0
+  /// The number of times that the current attempt has done so.
+  private var extensionCount = 0
   var failureCount = 0
   var failure: String?
   var retryAt = Instant(nanoseconds: 0)
+
+  init(address: String) { self.address = address }
 
   var isOpen: Bool {
     if case .open = state { true } else { false }
@@ -64,8 +72,35 @@ package struct Endpoint: Sendable {
   mutating func resetConnection() {
     state = .idle
     link = nil
+    extensionCount = 0
     partialFrame = []
     clearTimeouts()
+  }
+
+  /// Restarts the timeout of a connection attempt, or returns `false` if the attempt must end.
+  ///
+  /// Each attempt that ends this way doubles the time for the next, up to four timeouts.
+  mutating func extendAttempt(now: Instant) -> Bool {
+    guard extensionCount < maxExtensionCount else {
+      maxExtensionCount = min(2 * maxExtensionCount + 1, 3)
+      return false
+    }
+    extensionCount += 1
+    state =
+      if case .connecting = state { .connecting(since: now) } else { .handshaking(since: now) }
+    clearTimeouts()
+    return true
+  }
+
+  mutating func didOpen() {
+    state = .open
+    if extensionCount == 0 { maxExtensionCount = 0 }
+  }
+
+  /// Records the round trip of a step of the connection attempt.
+  mutating func measureRoundTrip(since start: Instant, now: Instant) {
+    let elapsed = extensionCount > 0 ? .max : now.nanoseconds(since: start)
+    roundTripNanoseconds = min(elapsed, Self.maxRoundTrip)
   }
 
   mutating func clearTimeouts() {

@@ -66,6 +66,9 @@ extension CommandLine {
     case .local(let run): return try await run(&arguments)
     case .remote(let run):
       let target = try Target(&arguments)
+      if target.configuration.failsFast {
+        await Target.resolveAny(of: target.configuration.endpoints)
+      }
       do { return try await run(&arguments, target) } catch let error as RoostError {
         throw target.diagnostic(for: error)
       }

@@ -10,7 +10,7 @@ extension Target {
   /// This adds the problems that only a client can see, and adapts the suggested commands.
   func diagnose(
     _ cluster: ClusterClient,
-    within timeout: Duration = .seconds(2)
+    within timeout: Duration? = nil
   )
     async throws(RoostError) -> Diagnosis
   {

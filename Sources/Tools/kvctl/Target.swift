@@ -197,6 +197,19 @@ struct Target {
 
   // MARK: Running commands
 
+  /// Waits until one of the addresses is resolved, or until every lookup has failed.
+  ///
+  /// Without `--timeout`, a command would otherwise take a slow name server for a failed cluster.
+  static func resolveAny(of addresses: [String]) async {
+    let (finishedNames, continuation) = AsyncStream<HostName>.makeStream()
+    for address in addresses {
+      guard case .name(let name)? = Destination(address) else { return }
+      Resolver.shared.lookUp(name) { continuation.yield(name) }
+    }
+    for await name in finishedNames.prefix(addresses.count)
+    where Resolver.shared.firstAddress(of: name) != nil { return }
+  }
+
   /// Runs `body` with a new client.
   ///
   /// - Parameters:

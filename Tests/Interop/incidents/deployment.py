@@ -167,16 +167,10 @@ class Deployment(SecureCluster):
             wait_until(lambda: self.served_certificate(index), "a node", ignoring=[OSError])
 
     def change_members(self, *arguments):
-        """Repeats the command, because kvctl gives up on a node that is slow to answer."""
         files = [f"--tls-{name}={path}" for name, path in self.tls._asdict().items()]
         # The other saved endpoints may be empty nodes, which would reject the change.
         arguments += ("--endpoints", self.endpoint(HEALTHY), *files)
-        for _ in range(4):
-            try:
-                return self.admin("member", *arguments)
-            except AssertionError as error:
-                print(error, flush=True)
-        raise RuntimeError(f"cannot change the members: {arguments}")
+        return self.admin("member", *arguments)
 
     def add_members(self, *indexes, flags=()):
         self.wait_until_listening(*indexes)

@@ -34,6 +34,23 @@ import Testing
     }
   }
 
+  @Test func connectionAttemptsGetLongerButCallsMoveOnAsQuickly() {
+    var single = ClientMachineHarness(endpoints: 1) { $0.failsFast = false }
+    _ = single.machine.call(
+      .query(.linearizable, .status),
+      deadline: .distantFuture,
+      now: single.now,
+      into: &single.effects
+    )
+    let times = (0..<4).map { _ in Self.millisecondsUntilClose(&single) }
+    #expect(times == [500, 1100, 2100, 2100])
+
+    var harness = ClientMachineHarness(endpoints: 3) { $0.failsFast = false }
+    _ = harness.put()
+    for _ in 0..<250 { harness.advanceTime(.milliseconds(10)) }
+    #expect(harness.effects.connects.map(\.endpoint) == [0, 1, 2, 0, 1, 2])
+  }
+
   @Test func waitsLongerForNodesThatTimedOutRecently() throws {
     var harness = ClientMachineHarness(endpoints: 2) { $0.failsFast = false }
     _ = harness.put()

@@ -32,7 +32,7 @@ extension Admin {
   }
 
   /// Returns the status of a node that may still be starting.
-  private func waitForNode(at address: String) async throws -> MemberState {
+  package func waitForNode(at address: String) async throws -> MemberState {
     let (clock, deadline) = (cluster.clock, cluster.callDeadline)
     guard Destination(address) != nil else { throw ClusterClient.invalidEndpoint(address) }
     while true {

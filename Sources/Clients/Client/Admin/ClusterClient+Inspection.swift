@@ -39,7 +39,7 @@ extension ClusterClient {
   /// Sends one step of creating the cluster to an endpoint.
   package func send(_ request: InitRequest, at endpoint: Int) async throws -> InitReply {
     let call = CallKind.initialize(endpoint: endpoint, request)
-    switch await engine.call(call, within: .seconds(5)).result {
+    switch await engine.call(call, within: configuration.timeout).result {
     case .failed(let failure): throw RoostError.error(for: failure)
     case .replied(let bytes):
       if let reply = try? InitReply(decodingAll: bytes) { return reply }
@@ -47,24 +47,43 @@ extension ClusterClient {
     }
   }
 
-  /// Queries every endpoint for its node and cluster status, and merges the responses.
-  package func status(within timeout: Duration = .seconds(2)) async -> ClusterStatusResult {
-    let responses = await withTaskGroup(of: (Int, CallResult, CallResult).self) { group in
-      for index in configuration.endpoints.indices {
-        group.addTask {
-          async let nodeResult = self.engine.call(.status(endpoint: index), within: timeout).result
-          async let clusterResult = self.engine.call(.cluster(endpoint: index), within: timeout)
-            .result
-          return (index, await nodeResult, await clusterResult)
-        }
-      }
-      var responses: [(Int, CallResult, CallResult)] = []
-      for await response in group { responses.append(response) }
-      return responses.sorted { $0.0 < $1.0 }
+  /// Makes calls to particular endpoints, and repeats them all until one gets a response.
+  ///
+  /// The others aren't repeated after that, so a dead member adds little time.
+  func survey(_ calls: [CallKind], until deadline: ClientClock.Instant) async -> [CallResult] {
+    var attemptCount = 0
+    while true {
+      let results = await surveyOnce(calls, within: clock.now.duration(to: deadline))
+      attemptCount += 1
+      let mayRepeat = !configuration.failsFast || attemptCount < 2
+      guard mayRepeat, results.allSatisfy(\.isUnreachable) else { return results }
     }
+  }
+
+  private func surveyOnce(_ calls: [CallKind], within timeout: Duration) async -> [CallResult] {
+    await withTaskGroup(of: (Int, CallResult).self) { group in
+      for (index, call) in calls.enumerated() {
+        group.addTask { (index, await self.engine.call(call, within: timeout).result) }
+      }
+      var results: [(Int, CallResult)] = []
+      for await result in group { results.append(result) }
+      return results.sorted { $0.0 < $1.0 }.map(\.1)
+    }
+  }
+
+  /// Queries every endpoint for its node and cluster status, and merges the responses.
+  package func status(within timeout: Duration? = nil) async -> ClusterStatusResult {
+    let indexes = configuration.endpoints.indices
+    let calls = indexes.flatMap { [CallKind.status(endpoint: $0), .cluster(endpoint: $0)] }
+    let results = await survey(
+      calls,
+      until: timeout.map { clock.now.advanced(by: $0) } ?? callDeadline
+    )
     var merger = StatusMerger()
     var failures: [RoostError.EndpointFailure] = []
-    for (index, nodeResult, clusterResult) in responses {
+    for index in indexes {
+      let nodeResult = results[2 * index]
+      let clusterResult = results[2 * index + 1]
       let address = configuration.endpoints[index]
       guard let node = nodeResult.nodeStatus else {
         failures.append(.init(address: address, failure: nodeResult.failureMessage(at: address)))
@@ -139,6 +158,10 @@ extension Entry where Value == [UInt8] {
 }
 
 extension CallResult {
+  fileprivate var isUnreachable: Bool {
+    if case .failed(let failure) = self { failure.reason == .unreachable } else { false }
+  }
+
   var nodeStatus: NodeStatus? {
     guard case .replied(let bytes) = self else { return nil }
     return try? NodeStatus(decodingAll: bytes)

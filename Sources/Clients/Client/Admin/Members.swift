@@ -53,21 +53,14 @@ package struct MembershipUpdate: Sendable, Hashable {
 extension Admin {
   /// Queries all endpoints concurrently for their status.
   ///
+  /// The call retries like any other until one endpoint responds, but not for the remaining ones.
+  ///
   /// - Returns: One report per endpoint, in configuration order.
   public func status() async -> [MemberReport] {
-    let configuration = cluster.configuration
-    let timeout = cluster.clock.now.duration(to: cluster.callDeadline)
-    return await withTaskGroup(of: (Int, MemberReport).self) { group in
-      for (index, address) in configuration.endpoints.enumerated() {
-        group.addTask {
-          let completion = await cluster.engine.call(.status(endpoint: index), within: timeout)
-          return (index, MemberReport(address: address, completion.result))
-        }
-      }
-      var reports: [(Int, MemberReport)] = []
-      for await report in group { reports.append(report) }
-      return reports.sorted { $0.0 < $1.0 }.map(\.1)
-    }
+    let addresses = cluster.configuration.endpoints
+    let calls = addresses.indices.map { CallKind.status(endpoint: $0) }
+    let results = await cluster.survey(calls, until: cluster.callDeadline)
+    return zip(addresses, results).map { MemberReport(address: $0, $1) }
   }
 
   /// Applies the given updates as a single membership change.

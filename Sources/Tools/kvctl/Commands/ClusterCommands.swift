@@ -86,7 +86,8 @@ enum ClusterCommands {
     } catch {
       return "\(error)"
     }
-    let response = await cluster.status(within: .seconds(1))
+    await Target.resolveAny(of: configuration.endpoints)
+    let response = await cluster.status()
     await cluster.close()
     if let status = response.status { return Diagnosis(status).summary }
     let isDenied = RoostError.unreachable(response.failures).code == .permissionDenied

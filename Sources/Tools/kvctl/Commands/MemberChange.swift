@@ -74,7 +74,7 @@ struct MemberChange {
 
   /// Describes a failure of the change, using the cluster's status after it.
   func diagnostic(for error: RoostError) async -> Diagnostic {
-    let current = await cluster.status().status
+    let current = await cluster.status(within: .seconds(2)).status
     guard !Self.mayHaveChanged(despite: error, from: members, to: current?.members) else {
       let waits = (current?.pendingVoters ?? []).map { "waiting for node \($0) to catch up" }
       var diagnostic = target.diagnostic(
@@ -158,7 +158,7 @@ struct MemberChange {
 
   /// Replaces a member with the node at `address`, which may have the same ID or a new one.
   func replace(_ id: MemberID, withNodeAt address: String) async throws -> Report {
-    let node = try await cluster.admin.state(ofNodeAt: address)
+    let node = try await state(ofNodeAt: address)
     let existing = try? member(id)
     let successor = node.id == id ? nil : try? member(node.id)
     if let successor {
@@ -237,8 +237,16 @@ struct MemberChange {
     }
   }
 
+  private func state(ofNodeAt address: String) async throws -> MemberState {
+    guard target.configuration.failsFast else {
+      return try await cluster.admin.waitForNode(at: address)
+    }
+    await Target.resolveAny(of: [address])
+    return try await cluster.admin.state(ofNodeAt: address)
+  }
+
   private func joinableNode(at address: String) async throws -> MemberState {
-    let node = try await cluster.admin.state(ofNodeAt: address)
+    let node = try await state(ofNodeAt: address)
     try await cluster.admin.checkCanJoin(node, at: address)
     return node
   }
