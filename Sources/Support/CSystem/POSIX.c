@@ -7,11 +7,14 @@
 #include "RoostCSystem.h"
 
 #include <fcntl.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <pthread.h>
 #include <signal.h>
 #include <spawn.h>
 #include <stdio.h>
 #include <sys/resource.h>
+#include <sys/socket.h>
 
 int roost_start_thread(void *(*body)(void *), void *argument) {
   pthread_attr_t attributes;
@@ -85,3 +88,15 @@ int roost_command_read(void *stream, char *line, int byte_count) {
 }
 
 int roost_command_end(void *stream) { return pclose(stream); }
+
+void roost_enable_keepalive(int descriptor) {
+  const int on = 1, idle_seconds = 30, interval_seconds = 10, probe_count = 3;
+#ifdef __APPLE__
+  setsockopt(descriptor, IPPROTO_TCP, TCP_KEEPALIVE, &idle_seconds, sizeof(int));
+#else
+  setsockopt(descriptor, IPPROTO_TCP, TCP_KEEPIDLE, &idle_seconds, sizeof(int));
+#endif
+  setsockopt(descriptor, IPPROTO_TCP, TCP_KEEPINTVL, &interval_seconds, sizeof(int));
+  setsockopt(descriptor, IPPROTO_TCP, TCP_KEEPCNT, &probe_count, sizeof(int));
+  setsockopt(descriptor, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof(int));
+}

@@ -268,7 +268,7 @@ class Transport:
             host = hosts.pop(0)
             try:
                 sock = socket.create_connection((host, address.port), timeout)
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                _set_tcp_options(sock)
                 return sock
             except OSError as error:
                 resolver.did_fail(host)
@@ -305,6 +305,16 @@ def _may_have_happened(error: Error, earlier: bool) -> bool:
     if error.code in ("conditionFailed", "fenced", "leaseNotFound", "lockBusy", "lockTimedOut"):
         return error.may_have_happened
     return earlier or error.may_have_happened
+
+
+def _set_tcp_options(sock: socket.socket) -> None:
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    # These detect a vanished node within a minute. On macOS, the idle time is TCP_KEEPALIVE.
+    timing = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
+    for name, value in timing.items():
+        if hasattr(socket, name):
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 def _is_readable(sock: socket.socket) -> bool:

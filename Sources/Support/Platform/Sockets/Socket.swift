@@ -124,6 +124,8 @@ package struct Socket: ~Copyable, Sendable {
     // sending them for a leader that has failed. Bytes in flight don't count, so this doesn't limit
     // throughput.
     setOption(Int32(IPPROTO_TCP), TCP_NOTSENT_LOWAT, to: 32 << 10, on: fd)
+    // `TCP_USER_TIMEOUT` would cover busy connections too, but it drops readers that have paused.
+    roost_enable_keepalive(fd)
   }
 
   private static func setOption(_ level: Int32, _ option: Int32, to value: Int32 = 1, on fd: Int32)
