@@ -35,6 +35,7 @@ package final class DataFiles: ReadableFiles, Sendable {
           "waiting up to \(lockPolicy.limit) for process \(holder) to unlock \(path)"
         )
       }
+      directory.disableCopyOnWrite()
       let file = try directory.open(".", for: .reading)
       do throws(SystemError) { try file.lock(.exclusive, timeout: lockPolicy.limit) } catch {
         // Some file systems can't lock a directory.

@@ -141,6 +141,8 @@ int roost_poller_wait(int poller, struct roost_ready *ready, int limit, int mill
   return count;
 }
 
+void roost_disable_copy_on_write(int directory) { (void)directory; }
+
 int roost_unacknowledged_bytes(int descriptor) {
   int count = 0;
   socklen_t size = sizeof count;

@@ -13,6 +13,8 @@
 #include <malloc.h>
 #include <poll.h>
 #include <stdio.h>
+#include <linux/fs.h>
+#include <linux/magic.h>
 #include <linux/sockios.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
@@ -23,6 +25,7 @@
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
@@ -160,6 +163,15 @@ int roost_poller_wait(int poller, struct roost_ready *ready, int limit, int mill
                          (mask & EPOLLERR ? ROOST_HAS_FAILED : 0);
   }
   return count;
+}
+
+void roost_disable_copy_on_write(int directory) {
+  struct statfs file_system;
+  int flags = 0;
+  if (fstatfs(directory, &file_system) != 0 || file_system.f_type != BTRFS_SUPER_MAGIC) return;
+  if (ioctl(directory, FS_IOC_GETFLAGS, &flags) != 0 || flags & FS_NOCOW_FL) return;
+  flags |= FS_NOCOW_FL;
+  ioctl(directory, FS_IOC_SETFLAGS, &flags);
 }
 
 int roost_unacknowledged_bytes(int descriptor) {

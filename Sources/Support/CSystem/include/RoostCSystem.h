@@ -114,6 +114,9 @@ int roost_poller_watch(int poller, int operation, int descriptor, uint32_t flags
 /// `ready`, which is at most min(`limit`, 256).
 int roost_poller_wait(int poller, struct roost_ready *ready, int limit, int milliseconds);
 
+/// Makes Btrfs overwrite a directory's new files in place. Does nothing on other file systems.
+void roost_disable_copy_on_write(int directory);
+
 /// Makes an idle TCP connection fail once its peer has been gone for a minute, ignoring errors.
 void roost_enable_keepalive(int descriptor);
 

@@ -89,6 +89,9 @@ package struct Directory: ~Copyable, Sendable {
     return bytes.map { String(decoding: $0, as: UTF8.self) } ?? ""
   }
 
+  /// Asks the file system to overwrite new files in place, so that doing so needs no free space.
+  package func disableCopyOnWrite() { roost_disable_copy_on_write(descriptor.rawValue) }
+
   /// Renames a file, replacing any existing file at the destination.
   ///
   /// - Parameters:
