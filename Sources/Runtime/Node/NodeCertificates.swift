@@ -49,7 +49,7 @@ struct NodeCertificates {
         certificates = try TLSCertificates(paths, accepting: .accepting)
       }
     } catch {
-      throw .configuration("\(error)")
+      throw error.isNotYetValid ? .hostNotReady("\(error)") : .configuration("\(error)")
     }
     if let host, let certificate = certificates.serverContext?.localCertificate,
       !PeerCertificate(commonName: "", canBeMember: true, hosts: certificate.hosts).isValid(

@@ -11,6 +11,8 @@ public struct NodeError: Error, Sendable, Hashable, CustomStringConvertible {
     case configuration
     /// The node can't listen on its address.
     case listen
+    /// The host's clock, network, or name server isn't ready, so a later start may succeed.
+    case hostNotReady
     /// The data directory or backup is missing, corrupt, or belongs to another node.
     case storage
     /// A disk operation failed, which may succeed after a restart.
@@ -46,6 +48,9 @@ public struct NodeError: Error, Sendable, Hashable, CustomStringConvertible {
   }
   package static func disk(_ text: String) -> Self { Self(code: .disk, message: text) }
   package static func system(_ text: String) -> Self { Self(code: .system, message: text) }
+  package static func hostNotReady(_ text: String) -> Self {
+    Self(code: .hostNotReady, message: text)
+  }
   static func listen(_ text: String) -> Self { Self(code: .listen, message: text) }
   static func storage(_ text: String) -> Self { Self(code: .storage, message: text) }
   static func outdated(_ text: String) -> Self { Self(code: .outdated, message: text) }

@@ -6,7 +6,7 @@ package enum NodeExitCode {
   package static let usage: Int32 = 64
   /// The data directory is corrupt, belongs to another node, or uses a newer format.
   package static let data: Int32 = 65
-  /// The listen address is in use or otherwise unavailable.
+  /// The listen address is unavailable, or the host isn't ready yet.
   package static let unavailable: Int32 = 69
   /// A thread or file descriptor couldn't be created.
   package static let system: Int32 = 71

@@ -35,22 +35,25 @@ struct MemberLookup {
     var candidates = peers.filter { $0.address.host == hostName }
     if candidates.isEmpty { candidates = peers.filter { matchesHostName($0.address) } }
     if candidates.isEmpty, let match = nextInSequence() { return match }
+    var hasLocalAddress = false
     if candidates.count != 1 {
       let local = (candidates.isEmpty ? peers : candidates).filter { isLocal($0.address) }
-      if !local.isEmpty { candidates = local }
+      hasLocalAddress = !local.isEmpty
+      if hasLocalAddress { candidates = local }
     }
     let samePort = candidates.filter { $0.address.port == listen?.port }
     if !samePort.isEmpty { candidates = samePort }
     if candidates.count == 1 { return candidates[0] }
     let list = candidates.map { "\($0.address)" }.joined(separator: ", ")
-    throw .configuration(
+    let message =
       candidates.isEmpty
-        ? """
-        cannot derive the member ID: no entry in --peers matches the host name '\(hostName)' or \
-        a local address; pass --id
-        """
-        : "cannot derive the member ID: several peers match this host (\(list)); pass --id"
-    )
+      ? """
+      cannot derive the member ID: no entry in --peers matches the host name '\(hostName)' or \
+      a local address; pass --id
+      """
+      : "cannot derive the member ID: several peers match this host (\(list)); pass --id"
+    // During a boot, the name server or the host's own address may not be up yet.
+    throw hasLocalAddress ? .configuration(message) : .hostNotReady(message)
   }
 
   /// Returns whether the peer's name is the host name with a domain added or removed.

@@ -258,7 +258,7 @@ enum ServerArguments {
   static func exitCode(for error: NodeError) -> Int32 {
     switch error.code {
     case .configuration: error.isUsageError ? NodeExitCode.usage : NodeExitCode.configuration
-    case .listen: NodeExitCode.unavailable
+    case .listen, .hostNotReady: NodeExitCode.unavailable
     case .storage: NodeExitCode.data
     case .disk: NodeExitCode.inputOutput
     case .outdated: NodeExitCode.configuration

@@ -257,6 +257,46 @@ class Walkthrough:
         self.check_fault_tolerance("node1")
         self.wait_for_next_backup()
 
+    def boot_before_host_is_ready(self):
+        """Checks that a node outlasts a late clock, address, and name server, in both orders."""
+        server = self.servers["node1"]
+        addresses = self.network.addresses
+        config = server.path("/etc/roost/roost.conf")
+        certificate = server.path("/etc/roost/node.pem")
+        # Without an ID or a matching host name, the node needs DNS to find itself among its peers.
+        config.write_text(re.sub(r"(?m)^id = .*", "", config.read_text()))
+        server.path("/etc/hostname").write_text("unnamed\n")
+        # Containers share the real clock, so a certificate from the future stands for a late one.
+        command = "faketime -f +1d openssl req -config /dev/null -x509 -subj /CN=node1"
+        command += f" -CA ca.pem -CAkey ca.key -key {certificate.with_suffix('.key')}"
+        future = run(*command.split(), cwd=self.setup_dir).stdout
+        current = certificate.read_text()
+
+        def set_clock(is_ready):
+            certificate.write_text(current if is_ready else future)
+
+        def set_address(is_ready):
+            verb = "add" if is_ready else "delete"
+            run("ip", "-n", "node1", "address", verb, f"{addresses['node1']}/24", "dev", "eth0")
+
+        def set_name(is_ready):
+            self.network.publish({k: v for k, v in addresses.items() if is_ready or k != "node1"})
+
+        def restart_count():
+            return int(server.shell("systemctl show --value --property NRestarts roost").stdout)
+
+        for order in (set_name, set_address, set_clock), (set_clock, set_address, set_name):
+            server.kill()
+            for set_ready in order:
+                set_ready(False)
+            server.boot()
+            for set_ready in order:
+                # By default, systemd gives up after five starts.
+                count = restart_count() + 6
+                wait_until("systemd has retried", lambda: restart_count() >= count, timeout=60)
+                set_ready(True)
+            wait_until("node1 is ready", lambda: self.is_ready("node1"))
+
     def remove_package(self):
         server = self.servers["node1"]
         server.shell("""apt-get purge -y roost
@@ -388,6 +428,8 @@ def main():
             missing = walkthrough.check_writes() if walkthrough.writer else []
         walkthrough.wait_for_next_backup()
         walkthrough.wait_for_scrapes()
+        step("Boot before the host is ready")
+        walkthrough.boot_before_host_is_ready()
         walkthrough.remove_package()
         step(
             f"passed: of {len(walkthrough.writer.writes)} acknowledged writes, "

@@ -304,6 +304,11 @@ struct LibraryFunctions {
 /// A problem with a certificate, a key, or the OpenSSL library, with an actionable description.
 package struct TLSError: Error, Equatable, CustomStringConvertible {
   package let description: String
+  /// Whether a certificate's validity hasn't begun, which may only mean that the clock is behind.
+  package let isNotYetValid: Bool
 
-  package init(_ description: String) { self.description = description }
+  package init(_ description: String, isNotYetValid: Bool = false) {
+    self.description = description
+    self.isNotYetValid = isNotYetValid
+  }
 }

@@ -161,11 +161,15 @@ struct TLSLoader {
         for: purpose
       )
       throw TLSError(
-        "other members would reject \(file.path): \(problem) (CA: \(authority))"
+        "other members would reject \(file.path): \(problem) (CA: \(authority))",
+        isNotYetValid: code == notYetValidCode
       )
     }
   }
 }
+
+/// `X509_V_ERR_CERT_NOT_YET_VALID`.
+private let notYetValidCode: Int32 = 9
 
 /// A passphrase callback that always fails, so OpenSSL doesn't block on a terminal prompt.
 private let noPassphrase: TLSLibrary.PassphraseCallback = { _, _, _, _ in -1 }
@@ -204,7 +208,7 @@ extension TLSLibrary {
     at host: String? = nil
   ) -> String {
     switch (code, certificate) {
-    case (9, let leaf?):
+    case (notYetValidCode, let leaf?):
       return """
         certificate is not valid until \
         \(TLSCertificate.formatDate(leaf.validity.lowerBound)); check for clock skew
