@@ -34,6 +34,23 @@ import Testing
     #expect(cluster.replies[removal] == .done)
   }
 
+  @Test(arguments: [MemberTargetRole.removed, .learner])
+  func stalledAdditionsCanBeCanceledOneByOne(role: MemberTargetRole) throws {
+    var cluster = ReplicaCluster(1, joining: 3)
+    let leader = try cluster.elect()
+    cluster.isolated = [1, 2, 3]
+    let ids = [NodeID(2), NodeID(3), NodeID(4)]
+    let additions = ids.map { MemberUpdate($0, .voter, incarnation: 9, address: $0.encoded()) }
+    let earlyReply = cluster.administer(.change(MembershipChange(additions)), at: leader, 1)
+    try #require(earlyReply == nil)
+    for id in ids {
+      let change = MembershipChange([MemberUpdate(id, role)])
+      let reply = cluster.administer(.change(change), at: leader, id.rawValue)
+      #expect(reply == .done)
+    }
+    #expect(cluster.replicas[leader].consensus.membership.phase == .settled)
+  }
+
   @Test func cancelingReplacementKeepsOldMember() throws {
     var cluster = ReplicaCluster(3, joining: 1)
     let leader = try cluster.elect()

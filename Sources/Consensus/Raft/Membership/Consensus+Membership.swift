@@ -97,7 +97,15 @@ extension Consensus {
     try checkCanChangeMembership()
     guard membership.version == version else { throw .versionMismatch(current: membership.version) }
     let next = try planChange(members)
-    guard next.hasFutureQuorum(where: { isAlive($0, now) || membership[$0] == nil }) else {
+    // Any other change must be possible while additions are stalled, or they couldn't be canceled.
+    // `advanceMembership` checks the future voters in any case.
+    let promotesOrDemotes = membership.members.contains { member in
+      member.isCurrentVoter == (member.targetRole == .voter)
+        && member.isCurrentVoter != (next[member.id]?.targetRole == .voter)
+    }
+    if promotesOrDemotes,
+      !next.hasFutureQuorum(where: { isAlive($0, now) || membership[$0] == nil })
+    {
       throw missingQuorumError(now)
     }
     defer { endInput(now: now, into: &effects) }
