@@ -93,7 +93,7 @@ def check_settings():
         Path(home, "tokens").mkdir()
         Path(token := f"{home}/tokens/live").touch()
         for variables, options, expected in [
-            ({"TLS_CA": "/other"}, {}, ("a:1,b:1", "/ca", token, 30)),
+            ({}, {}, ("a:1,b:1", "/ca", token, 30)),
             ({"CLUSTER": "dev", "TIMEOUT": "1.5m"}, {}, ("d:1", None, None, 90)),
             ({"CLUSTER": "spaced"}, {}, ("s:1", "/my ca%20", None, 30)),
             ({"ENDPOINTS": "http://B:1/"}, {}, ("b:1", "/ca", token, 30)),

@@ -100,18 +100,22 @@ public struct ClientTLS: Sendable, Equatable {
 
   /// Creates a configuration from `ROOST_TLS_CA`, `ROOST_TLS_CERTIFICATE`, and `ROOST_TLS_KEY`.
   ///
-  /// - Returns: The configuration, or `nil` if no CA bundle is specified.
+  /// - Returns: The configuration, or `nil` if none of them is set.
   package static func fromEnvironment() -> ClientTLS? {
     func file(_ name: String) -> String? {
       Process.environment("ROOST_TLS_" + name).flatMap { $0.isEmpty ? nil : $0 }
     }
-    return file("CA").map {
-      ClientTLS(authority: $0, certificate: file("CERTIFICATE"), key: file("KEY"))
-    }
+    guard ["CA", "CERTIFICATE", "KEY"].contains(where: { file($0) != nil }) else { return nil }
+    return ClientTLS(
+      authority: file("CA") ?? "",
+      certificate: file("CERTIFICATE"),
+      key: file("KEY")
+    )
   }
 
   /// Loads the certificates and private key from disk.
   package func certificates() throws(TLSError) -> TLSCertificates {
+    guard !authority.isEmpty else { throw TLSError("TLS requires a CA certificate (ROOST_TLS_CA)") }
     guard (certificate == nil) == (key == nil) else {
       throw TLSError("TLS certificate and key must be specified together")
     }

@@ -18,7 +18,7 @@ token_path() { printf '%s/tokens/%s' "$(config_directory)" "$name"; }
 
 # Makes kvctl use this cluster's settings, whatever the environment selects for other commands.
 load_credentials() {
-  unset ROOST_TLS_CA ROOST_TLS_CERTIFICATE ROOST_TLS_KEY
+  unset ROOST_ENDPOINTS ROOST_TLS_CA ROOST_TLS_CERTIFICATE ROOST_TLS_KEY
   # A stopped cluster can have the same addresses as this one.
   export ROOST_CLUSTER=$name
   if [ -f "$(token_path)" ]; then

@@ -45,8 +45,10 @@ struct Target {
   let name: String?
   /// Whether no cluster was specified, so the default local endpoints are used.
   let usesDefaultEndpoints: Bool
-  /// The settings that the saved cluster supplied, which a child process finds by its name.
-  private var isSaved = (endpoints: false, tls: false, token: false)
+  /// The credentials from the options and the environment.
+  private let explicitFiles: CredentialFiles
+  /// Whether a child process needs the addresses in addition to any saved cluster's name.
+  private let passesEndpoints: Bool
   /// The options that suggested commands need in order to target the same cluster.
   private let hintSuffix: String
 
@@ -66,32 +68,40 @@ struct Target {
       // Explicit addresses must work even if the saved clusters are unreadable.
       saved = (try? ClusterList.read())?.cluster(containing: list.addresses)
       configuration.endpoints = list.addresses
-      configuration.tls = try Self.tls(&arguments, default: .fromEnvironment() ?? saved?.tls)
-      try list.validate(usesTLS: configuration.tls != nil)
     } else {
       saved = try Self.savedCluster(named: clusterOption ?? Process.environment("ROOST_CLUSTER"))
       configuration.endpoints = saved?.endpoints ?? configuration.endpoints
-      let defaultTLS: ClientTLS? = saved == nil ? .fromEnvironment() : saved?.tls
-      configuration.tls = try Self.tls(&arguments, default: defaultTLS)
     }
     name = saved?.name
     hintSuffix = clusterOption.map { " -c \($0)" } ?? endpoints.map { " --endpoints \($0)" } ?? ""
-    let token = try arguments.value(of: "token-file") ?? Process.environment("ROOST_TOKEN_FILE")
-    configuration.tokenFile = token
+    let options = try CredentialFiles.options(&arguments)
+    explicitFiles = options.overriding(.environment)
+    let files = explicitFiles.completed(from: saved)
     if let saved {
-      let tls = configuration.tls
-      if token == nil, saved.sharesIdentity(with: tls) {
-        configuration.tokenFile = ClusterList.tokenFile(of: saved.name)
+      try Self.requireEnvironment(toSuit: saved)
+      // Another CA is acceptable only if it was meant for these addresses, with its own identity.
+      let isIndependent = files == explicitFiles && (addressText ?? options.authority) != nil
+      if !isIndependent, files.hasOtherAuthority(than: saved) {
+        throw UsageError(
+          "the CA in \(files.authority ?? "") differs from that of the saved cluster '\(saved.name)'",
+          hint:
+            "remove \(options.authority == nil ? "ROOST_TLS_CA" : "--tls-ca"), or select its cluster"
+        )
       }
-      // A child ignores the TLS variables unless it also receives the addresses.
-      isSaved.endpoints = addressText == nil && tls == saved.tls
-      isSaved.tls = tls == saved.tls && tls != ClientTLS.fromEnvironment()
-      isSaved.token = token == nil
     }
+    configuration.tls = try files.tls()
+    configuration.tokenFile = files.token
+    if let addressText { try EndpointList(addressText).validate(usesTLS: files.authority != nil) }
     let isSelected = saved != nil || addressText != nil
     let usesSocket = !isSelected && Self.prefers(Self.packageSocket, over: configuration)
     if usesSocket { configuration.endpoints = ["unix:" + Self.packageSocket] }
     usesDefaultEndpoints = !isSelected && !usesSocket
+    passesEndpoints =
+      addressText != nil || usesSocket || saved != nil && configuration.tls != saved?.tls
+    try configureCalls(&arguments)
+  }
+
+  private mutating func configureCalls(_ arguments: inout Arguments) throws(UsageError) {
     (configuration.failsFast, configuration.prefersFirstEndpoint) = (true, true)
     let variables = ["ROOST_TIMEOUT": Process.environment("ROOST_TIMEOUT") ?? ""]
     arguments.addDefaults(
@@ -127,6 +137,21 @@ struct Target {
     )
   }
 
+  /// Throws if the environment has credentials, and names another cluster than the selected one.
+  private static func requireEnvironment(toSuit saved: ClusterList.Item) throws(UsageError) {
+    guard CredentialFiles.environment != CredentialFiles() else { return }
+    var namesOther = Process.environment("ROOST_CLUSTER").map { $0 != saved.name } ?? false
+    if let text = Process.environment("ROOST_ENDPOINTS") {
+      let addresses = Set(EndpointList(text).addresses.map { $0.lowercased() })
+      if addresses.isDisjoint(with: saved.endpoints.map { $0.lowercased() }) { namesOther = true }
+    }
+    guard namesOther else { return }
+    throw UsageError(
+      "the credentials in the environment are for another cluster than '\(saved.name)'",
+      hint: "unset ROOST_TLS_CA ROOST_TLS_CERTIFICATE ROOST_TLS_KEY ROOST_TOKEN_FILE"
+    )
+  }
+
   /// Returns the saved cluster with the given name, or the current one if `name` is `nil`.
   private static func savedCluster(named name: String?) throws(UsageError) -> ClusterList.Item? {
     let list = try ClusterList.read()
@@ -153,33 +178,16 @@ struct Target {
       guard address.hasPrefix("unix:") else { return address }
       return "unix:" + (try Process.absolutePath(String(address.dropFirst("unix:".count))))
     }
-    let tls = isSaved.tls ? nil : configuration.tls
+    let needsAuthority = (explicitFiles.authority ?? explicitFiles.certificate) != nil
     let files = [
-      "ROOST_TLS_CA": tls?.authority, "ROOST_TLS_CERTIFICATE": tls?.certificate,
-      "ROOST_TLS_KEY": tls?.key, "ROOST_TOKEN_FILE": isSaved.token ? nil : configuration.tokenFile,
+      "ROOST_TLS_CA": needsAuthority ? configuration.tls?.authority : nil,
+      "ROOST_TLS_CERTIFICATE": explicitFiles.certificate, "ROOST_TLS_KEY": explicitFiles.key,
+      "ROOST_TOKEN_FILE": explicitFiles.token,
     ]
-    let addresses =
-      usesDefaultEndpoints || isSaved.endpoints ? nil : endpoints.joined(separator: ",")
+    let addresses = passesEndpoints ? endpoints.joined(separator: ",") : nil
     return try files.mapValues { try $0.map { try Process.absolutePath($0) } }
       .merging(["ROOST_CLUSTER": name, "ROOST_ENDPOINTS": addresses]) { $1 }
       .mapValues { $0.map { Array($0.utf8) } }
-  }
-
-  /// Parses the TLS options, or returns `defaultTLS` if none were given.
-  ///
-  /// A client certificate without `--tls-ca` uses the CA of `defaultTLS`.
-  static func tls(
-    _ arguments: inout Arguments,
-    default defaultTLS: ClientTLS? = nil
-  ) throws(UsageError) -> ClientTLS? {
-    let authority = try arguments.value(of: "tls-ca")
-    let certificate = try arguments.value(of: "tls-certificate")
-    let key = try arguments.value(of: "tls-key")
-    if authority == nil, certificate == nil, key == nil { return defaultTLS }
-    guard let authority = authority ?? defaultTLS?.authority else {
-      throw UsageError("--tls-certificate and --tls-key require --tls-ca")
-    }
-    return ClientTLS(authority: authority, certificate: certificate, key: key)
   }
 
   /// The name or endpoints that identify the cluster in confirmation prompts.

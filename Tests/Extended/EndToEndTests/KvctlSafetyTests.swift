@@ -16,14 +16,14 @@ import Testing
       kvctl cluster add other unix:none && kvctl cluster use other
       """
     )
-    let environment = "ROOST_ENDPOINTS=unix:none ROOST_CLUSTER=other ROOST_TLS_CA=none"
+    let environment = "ROOST_ENDPOINTS=unix:none ROOST_CLUSTER=other"
     let child = "-c roost \(command) -- sh -c 'cd / && kvctl auth status --timeout 20s'"
     try workspace.expect("\(environment) kvctl \(child)", "as admin")
     try workspace.expect(
       "\(environment) kvctl -c roost \(command) -- sh -c '! env | grep -E ^ROOST_[ET][NL]'"
     )
     try workspace.expect(
-      "\(environment) ROOST_TOKEN_FILE=none kvctl --token-file token \(child)",
+      "ROOST_TOKEN_FILE=none kvctl --token-file token \(child)",
       "as app"
     )
     try workspace.expect("\(environment) \(Workspace.kvctl(as: "app")) \(child)", "as app")

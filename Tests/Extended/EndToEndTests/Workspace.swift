@@ -36,9 +36,13 @@ final class Workspace {
 
   /// Returns the command that runs `kvctl` with a user's certificate, or with none.
   static func kvctl(as user: String?) -> String {
-    let stem = user.map { "roost-setup/clients/\($0)" }
-    return "kvctl --tls-ca roost-setup/ca.pem"
-      + (stem.map { " --tls-certificate \($0).pem --tls-key \($0).key" } ?? "")
+    guard let user else {
+      // A CA alone would keep the admin's saved certificate, so use a copy of the list without it.
+      let copy = "sed -E 's/ tls-(certificate|key)=[^ ]+//g' home/clusters > anonymous/clusters"
+      return "mkdir -p anonymous && \(copy) && ROOST_HOME=anonymous kvctl"
+    }
+    let stem = "roost-setup/clients/\(user)"
+    return "kvctl --tls-ca roost-setup/ca.pem --tls-certificate \(stem).pem --tls-key \(stem).key"
   }
 
   // MARK: Commands

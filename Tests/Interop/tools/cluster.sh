@@ -207,7 +207,7 @@ restored_cluster() { "$root/cluster.sh" "$@" --name copy --port 17501 $tls; }
 head -c 1000 "$ROOST_HOME/backup" >"$ROOST_HOME/truncated"
 expect 1 "is corrupt at byte" restored_cluster restore "$ROOST_HOME/truncated"
 expect 0 "nodes agree" restored_cluster restore "$ROOST_HOME/backup"
-expect 0 "again" kvctl get greeting -c copy
+expect 0 "again" env -u ROOST_TLS_CA kvctl get greeting -c copy
 expect 0 "deleted cluster" restored_cluster clean
 # The client treats 0.0.0.0 as a remote host, to which it can't send a token without TLS.
 [ -n "$tls" ] || expect 4 "would lock you out" kvctl --endpoints "0.0.0.0:$port" auth enable --print-token

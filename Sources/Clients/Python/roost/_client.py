@@ -47,7 +47,7 @@ class Client:
         timeout: float | None = None,
         attempt_timeout: float = 3,
     ) -> None:
-        target = resolve(endpoints, cluster, token_file, ca, certificate, key)
+        target = resolve(endpoints, cluster, token_file, ca, certificate, key, token is not None)
         timeout = default_timeout() if timeout is None else timeout
         self._transport = Transport(target, token, timeout, attempt_timeout)
 

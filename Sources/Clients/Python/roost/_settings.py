@@ -49,6 +49,19 @@ class Target(NamedTuple):
     token_file: str | None
 
 
+class _Files(NamedTuple):
+    ca: str | None
+    certificate: str | None
+    key: str | None
+    token: str | None
+
+
+class _SavedCluster(NamedTuple):
+    name: str
+    addresses: list[Address]
+    files: _Files
+
+
 def resolve(
     endpoints: str | Sequence[str] | None,
     cluster: str | None,
@@ -56,6 +69,7 @@ def resolve(
     ca: File | None,
     certificate: File | None,
     key: File | None,
+    has_token: bool,
 ) -> Target:
     """Completes a client's arguments from the environment and the saved clusters."""
     if endpoints is not None and cluster is not None:
@@ -64,30 +78,74 @@ def resolve(
         endpoints, cluster = os.getenv("ROOST_ENDPOINTS"), os.getenv("ROOST_CLUSTER")
     if endpoints is not None and not isinstance(endpoints, str):
         endpoints = ",".join(endpoints)
-    tls = _tls(*(os.getenv(f"ROOST_TLS_{name}") for name in ("CA", "CERTIFICATE", "KEY")))
     if endpoints is not None:
         addresses = _addresses(endpoints)
         if cluster is not None and set(addresses).isdisjoint(_named(cluster).addresses):
             raise ValueError(f"ROOST_ENDPOINTS doesn't match ROOST_CLUSTER ({cluster}); unset one")
         saved = _containing(addresses)
-        tls = tls or (saved.tls if saved else None)
     else:
         saved = _saved_clusters().get("*") if cluster is None else _named(cluster)
-        addresses, tls, _ = saved or Target(_addresses(_LOCAL_CLUSTER), tls, None)
-    if ca or certificate or key:
-        tls = _tls(ca or (tls.ca if tls else None), certificate, key)
-    if not tls and (certificate or key or "https://" in (endpoints or "").lower()):
-        raise ValueError("TLS requires the cluster's CA certificate; pass ca or set ROOST_TLS_CA")
-    if tls and bool(tls.certificate) != bool(tls.key):
-        raise ValueError("a TLS certificate and its key must be specified together")
+        addresses = saved.addresses if saved else _addresses(_LOCAL_CLUSTER)
 
-    token_file = os.getenv("ROOST_TOKEN_FILE") if token_file is None else token_file
-    if token_file == "":
-        raise ValueError("token_file and ROOST_TOKEN_FILE must not be empty")
+    # A token overrides a certificate, so the environment's would replace the argument's user.
+    if token_file is None and certificate is None:
+        token_file = os.getenv("ROOST_TOKEN_FILE")
+    if "" in (token_file, ca, certificate, key):
+        raise ValueError("the path of a token or TLS file must not be empty")
+    files = explicit = _Files(
+        _absolute(ca or os.getenv("ROOST_TLS_CA")),
+        _absolute(certificate or os.getenv("ROOST_TLS_CERTIFICATE")),
+        _absolute(key or os.getenv("ROOST_TLS_KEY")),
+        _absolute(token_file),
+    )
+    if saved:
+        _check_environment(saved)
+        files = _completed(explicit, saved.files._replace(token=None) if has_token else saved.files)
+        # Another CA is acceptable only if it was meant for these addresses, with its own identity.
+        if not (files == explicit and (endpoints or ca)) and _differ(files.ca, saved.files.ca):
+            raise ValueError(
+                f"the CA in {files.ca} differs from that of the saved cluster {saved.name!r}"
+            )
+    if not files.ca and (files.certificate or files.key or "https://" in (endpoints or "").lower()):
+        raise ValueError("TLS requires the cluster's CA certificate; pass ca or set ROOST_TLS_CA")
+    if bool(files.certificate) != bool(files.key):
+        raise ValueError("a TLS certificate and its key must be specified together")
+    tls = TLSFiles(files.ca, files.certificate, files.key) if files.ca else None
+    return Target(addresses, tls, files.token)
+
+
+def _check_environment(saved: _SavedCluster) -> None:
+    """Raises if the environment has credentials, and names another cluster than `saved`."""
+    names = ("ROOST_TLS_CA", "ROOST_TLS_CERTIFICATE", "ROOST_TLS_KEY", "ROOST_TOKEN_FILE")
+    if not (variables := [name for name in names if os.getenv(name)]):
+        return
+    endpoints = os.getenv("ROOST_ENDPOINTS")
+    has_other_endpoints = endpoints and set(_addresses(endpoints)).isdisjoint(saved.addresses)
+    if has_other_endpoints or os.getenv("ROOST_CLUSTER", saved.name) != saved.name:
+        raise ValueError(
+            f"the credentials in the environment are for another cluster than {saved.name!r}; "
+            f"unset {', '.join(variables)}"
+        )
+
+
+def _completed(files: _Files, saved: _Files) -> _Files:
+    """Fills in a saved cluster's CA and, unless there is another certificate, its identity."""
+    files = files._replace(ca=files.ca or saved.ca)
+    if not files.certificate and not files.key:
+        files = files._replace(certificate=saved.certificate, key=saved.key)
     # A token overrides a certificate, so the saved one would replace another certificate's user.
-    if saved and (not tls or tls.certificate in (None, saved.tls and saved.tls.certificate)):
-        token_file = token_file or saved.token_file
-    return Target(addresses, tls, _absolute(token_file))
+    if files.certificate == saved.certificate:
+        files = files._replace(token=files.token or saved.token)
+    return files
+
+
+def _differ(path: str | None, other: str | None) -> bool:
+    if not path or not other or path == other:
+        return False
+    try:
+        return Path(path).read_bytes() != Path(other).read_bytes()
+    except OSError:
+        return True
 
 
 def default_timeout() -> float:
@@ -100,10 +158,6 @@ def default_timeout() -> float:
 
 def _absolute(path: File | None) -> str | None:
     return os.path.abspath(path) if path else None
-
-
-def _tls(ca: File | None, certificate: File | None, key: File | None) -> TLSFiles | None:
-    return TLSFiles(os.path.abspath(ca), _absolute(certificate), _absolute(key)) if ca else None
 
 
 def _addresses(endpoints: str) -> list[Address]:
@@ -124,13 +178,13 @@ def _address(text: str) -> Address:
     return Address(parts.hostname, parts.port or 7401)
 
 
-def _named(name: str) -> Target:
+def _named(name: str) -> _SavedCluster:
     if saved := _saved_clusters().get(name):
         return saved
     raise ValueError(f"saved cluster not found: {name}; see 'kvctl cluster list'")
 
 
-def _containing(addresses: list[Address]) -> Target | None:
+def _containing(addresses: list[Address]) -> _SavedCluster | None:
     try:
         clusters = _saved_clusters()
     except (OSError, ValueError):
@@ -146,7 +200,7 @@ def _unescaped(field: str) -> str:
     return field.replace("%20", " ").replace("%25", "%")
 
 
-def _saved_clusters() -> dict[str, Target]:
+def _saved_clusters() -> dict[str, _SavedCluster]:
     """Returns kvctl's saved clusters by name. The current one also has the name `*`."""
     config = os.getenv("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
     home = Path(os.getenv("ROOST_HOME") or Path(config, "roost"))
@@ -163,10 +217,12 @@ def _saved_clusters() -> dict[str, Target]:
             raise ValueError(f"{home}/clusters: expected NAME ADDRESS[,ADDRESS...], got {line!r}")
         is_current, name, endpoints, fields = match.groups()
         files = dict(_unescaped(field).split("=", 1) for field in fields.split())
-        tls = _tls(files.get("tls-ca"), files.get("tls-certificate"), files.get("tls-key"))
+        ca, certificate, key = (_absolute(files.get(f"tls-{field}")) for field in TLSFiles._fields)
         token = home / "tokens" / name
         token_file = _absolute(token) if os.path.exists(token) else None
-        clusters[name] = Target(_addresses(endpoints), tls, token_file)
+        clusters[name] = _SavedCluster(
+            name, _addresses(endpoints), _Files(ca, certificate, key, token_file)
+        )
         if is_current:
             clusters["*"] = clusters[name]
     return clusters

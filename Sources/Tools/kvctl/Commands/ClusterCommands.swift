@@ -98,19 +98,15 @@ enum ClusterCommands {
     var list = try ClusterList.read()
     let name = try arguments.next("NAME")
     let endpoints = EndpointList(try arguments.next("ADDRESSES"))
-    let savedTLS = list[name]?.tls
-    var tls = try Target.tls(&arguments, default: savedTLS)
-    if tls?.certificate == nil, tls?.key == nil {
-      tls?.certificate = savedTLS?.certificate
-      tls?.key = savedTLS?.key
-    }
+    let options = try CredentialFiles.options(&arguments)
+    let tls = try options.completed(from: list[name]).tls()
     guard !endpoints.addresses.isEmpty, ClusterList.isValidName(name) else {
       throw UsageError(
         "cannot add '\(name)': expected an address and a valid file name without spaces or *"
       )
     }
     try endpoints.validate(usesTLS: tls != nil)
-    if let file = try arguments.value(of: "token-file") {
+    if let file = options.token {
       try ClusterList.saveToken(from: file, for: name)
     }
     try list.add(name, endpoints.addresses, tls)
