@@ -7,6 +7,7 @@ import os
 import tempfile
 
 import cluster
+import credentials
 import examples
 import interruptions
 import offline
@@ -26,6 +27,7 @@ with tempfile.TemporaryDirectory() as home, concurrent.futures.ThreadPoolExecuto
     offline.run()
     runs = [pool.submit(cluster.run, arguments.faults, is_secure) for is_secure in (False, True)]
     runs += [pool.submit(run) for run in (cluster.run_recovery, examples.run, interruptions.run)]
+    runs.append(pool.submit(credentials.run))
     for run in concurrent.futures.as_completed(runs):
         print("python:", run.exception() or run.result(), flush=True)
     for run in runs:

@@ -152,6 +152,7 @@ class Cluster(Servers):
         """Calls the gateway, and returns the HTTP status and the first line of the body."""
         if self.tls:
             context = ssl.create_default_context(cafile=self.tls.ca)
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             context.load_cert_chain(self.tls.certificate, self.tls.key)
             connection = http.client.HTTPSConnection(
                 self.endpoints[index], timeout=timeout, context=context

@@ -34,6 +34,8 @@ NETWORK_ERRORS = (OSError, ValueError, http.client.HTTPException)
 CERTIFICATE_ERRORS = ("certificateRejected", "clientCertificateRequired")
 # The time for which the cluster recognizes a retry.
 _RETRY_WINDOW = 45
+# Lets an intermediate CA be trusted without its root. Python 3.9 has no name for this flag.
+_VERIFY_PARTIAL_CHAIN = 0x80000
 _KEY_REJECTIONS = ("idempotencyKeyExpired", "idempotencyKeyInFuture")
 
 
@@ -91,6 +93,7 @@ class Credentials:
             version = [(file.st_ino, file.st_ctime_ns, file.st_size) for file in files]
             if version != self._tls[0]:
                 context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+                context.verify_flags |= _VERIFY_PARTIAL_CHAIN
                 context.load_verify_locations(self._files.ca)
                 if self._files.certificate:
                     context.load_cert_chain(self._files.certificate, self._files.key)

@@ -36,8 +36,8 @@ struct CertificateAuthority {
     let current = directory + "/ca-next.pem"
     defer { WholeFile.remove(current) }
     try Self.openssl(["x509", "-in", certificatePath, "-out", current])
-    for path in certificates where (try? Self.openssl(["verify", "-CAfile", current, path])) == nil
-    {
+    for path in certificates
+    where (try? Self.openssl(["verify", "-partial_chain", "-CAfile", current, path])) == nil {
       throw Diagnostic(
         "the new CA didn't sign \(path); run 'kvctl setup --renew' first"
       )
@@ -108,7 +108,9 @@ struct CertificateAuthority {
     if !isSelfSigned { request += ["-CA", certificatePath, "-CAkey", keyPath] }
     try Self.openssl(request)
     // Signing succeeds even if the CA has expired.
-    if !isSelfSigned { try Self.openssl(["verify", "-CAfile", certificatePath, newCertificate]) }
+    if !isSelfSigned {
+      try Self.openssl(["verify", "-partial_chain", "-CAfile", certificatePath, newCertificate])
+    }
     let (parent, name) = Directory.split(stem)
     let folder = try Directory(at: parent)
     for suffix in [".key", ".pem"] { try folder.rename(name + suffix + ".new", to: name + suffix) }
