@@ -35,6 +35,8 @@ struct HTTPHead: Equatable, Sendable {
 
   var host: String?
   var origin: String?
+  /// Whether a browser reports that a page of another origin caused the request.
+  var isFromOtherPage = false
   var ifMatch: String?
   var ifNoneMatch: String?
   var idempotencyKey: String?
@@ -87,6 +89,9 @@ struct HTTPHead: Equatable, Sendable {
     host = headers["host"]
     guard host != nil || isHTTP10 else { throw .malformed("missing Host header") }
     origin = headers["origin"]
+    if let site = headers["sec-fetch-site"] {
+      isFromOtherPage = site != "same-origin" && site != "none"
+    }
     ifMatch = headers["if-match"]
     ifNoneMatch = headers["if-none-match"]
     idempotencyKey = headers["idempotency-key"]
@@ -164,7 +169,7 @@ private struct HeaderLineReader {
 /// The recognized request headers, keyed by lowercase name.
 private struct RequestHeaders {
   private static let recognizedNames: Set<String> = [
-    "host", "origin", "content-length", "transfer-encoding", "expect", "if-match",
+    "host", "origin", "sec-fetch-site", "content-length", "transfer-encoding", "expect", "if-match",
     "if-none-match", "idempotency-key", "last-event-id", "user-agent", "authorization",
     "grpc-metadata-token", "grpc-metadata-authorization", "grpc-metadata-hasleader",
   ]

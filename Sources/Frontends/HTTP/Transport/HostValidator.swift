@@ -10,6 +10,11 @@ import RoostCodec
 /// Probes, scrapers, and etcd clients use names that the node can't know. Their paths accept any
 /// name, but only without an `Origin` header, which browsers add to every POST.
 struct HostValidator: Sendable {
+  private static let crossOriginError = HTTPError(
+    .crossOriginRequest,
+    "cross-origin requests are not allowed"
+  )
+
   private let allowedHosts: Set<String>
   private let routes: [HTTPRoute]
 
@@ -32,13 +37,15 @@ struct HostValidator: Sendable {
         )
       }
     }
+    // An embedded object sends no `Origin`, but its page learns whether the request succeeded.
+    if head.isFromOtherPage, head.target.path(after: "/v1/") != nil { throw Self.crossOriginError }
     guard let origin = head.origin else { return }
     let host = (head.host ?? "").lowercased()
     // An attacker on the network can forge a plaintext page, which must not get to use the user's
     // client certificate. A plaintext connection may come from a proxy that terminates TLS.
     let schemes = isEncrypted ? ["https://"] : ["http://", "https://"]
     guard !host.isEmpty, schemes.map({ $0 + host }).contains(origin.lowercased()) else {
-      throw HTTPError(.crossOriginRequest, "cross-origin requests are not allowed")
+      throw Self.crossOriginError
     }
   }
 
