@@ -104,9 +104,11 @@ package final class TLSContext: @unchecked Sendable {
     // Every client supports one of these groups. Enabling all of OpenSSL 3.0's groups triples the
     // cost of a handshake. In TLS 1.2, the list must also include the curve of a client's key.
     let groups = allowsTLS12 ? "X25519:P-256:P-384:P-521" : "X25519:P-256"
-    // SAFETY: OpenSSL doesn't modify or retain the string.
-    _ = unsafe groups.withCString {
-      unsafe library.SSL_CTX_ctrl(context, Setting.groups, 0, UnsafeMutableRawPointer(mutating: $0))
+    // OpenSSL 3.5 adds a post-quantum group, whose cost is fixed and close to that of the others.
+    // The asterisks send key shares for the first two, which saves a round trip to an older peer.
+    if !setGroups("*X25519MLKEM768:*" + groups) {
+      _ = library.takeErrorReason()
+      _ = setGroups(groups)
     }
     _ = library.SSL_CTX_set_options(context, Setting.noCompression | Setting.noRenegotiation)
     _ = library.SSL_CTX_set_options(context, Setting.noStatelessTickets)
@@ -125,6 +127,15 @@ package final class TLSContext: @unchecked Sendable {
       },
       nil
     )
+  }
+
+  /// Selects the key exchange groups, or returns `false` if OpenSSL doesn't know all of them.
+  private func setGroups(_ names: String) -> Bool {
+    // SAFETY: OpenSSL doesn't modify or retain the string.
+    unsafe names.withCString {
+      unsafe library.SSL_CTX_ctrl(context, Setting.groups, 0, UnsafeMutableRawPointer(mutating: $0))
+        == 1
+    }
   }
 
   /// The supported ALPN protocols, in order of preference.
