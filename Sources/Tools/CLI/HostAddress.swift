@@ -33,8 +33,8 @@ package struct HostAddress: Hashable, Sendable, CustomStringConvertible {
   /// Whether the address stands for all of the local interfaces.
   package var isWildcard: Bool { host == "0.0.0.0" || host == "::" }
 
-  /// The address that listens on this port on all interfaces.
-  package var wildcard: String { isIPv6 ? "[::]:\(port)" : "0.0.0.0:\(port)" }
+  /// The address that listens on this port on all interfaces, in any family that the host may have.
+  package var wildcard: String { isIPAddress && !isIPv6 ? "0.0.0.0:\(port)" : "[::]:\(port)" }
 
   package var description: String { isIPv6 ? "[\(host)]:\(port)" : "\(host):\(port)" }
 }

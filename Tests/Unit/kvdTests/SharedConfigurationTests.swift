@@ -72,10 +72,10 @@ import Testing
 
   @Test func initialPodBootstrapsAndLaterPodJoins() throws {
     let initial = try parse("\(Self.pods) --bootstrap --host-name roost-1")
-    #expect(initial.id == 2 && initial.startMode == .bootstrap && initial.listen == "0.0.0.0:7401")
+    #expect(initial.id == 2 && initial.startMode == .bootstrap && initial.listen == "[::]:7401")
     #expect(initial.peers == [1: "roost-0.roost:7401", 2: "roost-1.roost:7401"])
     let later = try parse("\(Self.pods) --bootstrap --restore r --host-name roost-2")
-    #expect(later.id == 3 && later.startMode == .join && later.listen == "0.0.0.0:7401")
+    #expect(later.id == 3 && later.startMode == .join && later.listen == "[::]:7401")
     #expect(try parse("\(Self.pods) --host-name roost-1").startMode == .join)
   }
 

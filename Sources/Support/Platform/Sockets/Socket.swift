@@ -30,8 +30,18 @@ package struct Socket: ~Copyable, Sendable {
     at address: SocketAddress,
     isPrivate: Bool = false
   ) throws(SystemError) -> Socket {
-    let socket = try open(for: address)
+    let socket: Socket
+    do throws(SystemError) {
+      socket = try open(for: address)
+    } catch {
+      // `[::]` stands for all interfaces, even if the kernel lacks IPv6.
+      guard error.errno == EAFNOSUPPORT, address.host == "::",
+        let fallback = SocketAddress("\(address)".replacing("[::]", with: "0.0.0.0"))
+      else { throw error }
+      return try listening(at: fallback)
+    }
     let fd = socket.descriptor.rawValue
+    if address.family == AF_INET6 { setOption(Int32(IPPROTO_IPV6), IPV6_V6ONLY, to: 0, on: fd) }
     if case .unix(let path) = address.kind { try removeStaleSocket(at: path, address) }
     if address.family != AF_UNIX { setOption(SOL_SOCKET, SO_REUSEADDR, on: fd) }
     // SAFETY: the pointer doesn't escape the closure.

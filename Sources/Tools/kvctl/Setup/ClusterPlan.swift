@@ -132,7 +132,8 @@ struct ClusterPlan {
     let peers = hosts.enumerated().filter { initialHosts.contains($1) || $1 == host && !isShared }
     lines.append("peers = " + peers.map { "\($0 + 1)=\($1)" }.joined(separator: ","))
     // Without this line, kvd derives the address from its own entry in the peer list.
-    let listen = Set((isShared ? hosts : [host]).map { $0.isLoopback ? "\($0)" : $0.wildcard })
+    var listen = Set((isShared ? hosts : [host]).map { $0.isLoopback ? "\($0)" : $0.wildcard })
+    if listen.contains("[::]:\(host.port)") { listen.remove("0.0.0.0:\(host.port)") }
     if listen.count == 1 { lines += listen.map { "listen = \($0)" } }
     lines += [
       "data-dir = /var/lib/roost", "", "# These paths are relative to this file.",
