@@ -85,6 +85,8 @@ static void stop_counting(void) {
 
 // A worker thread calls this to wait for its next job.
 int poll(struct pollfd *descriptors, nfds_t count, int timeout) {
+  // The log only checks whether standard error has room.
+  if (descriptors[0].events == POLLOUT) return ppoll(descriptors, count, NULL, NULL);
   assert(timeout == -1);
   stop_counting();
   pthread_mutex_unlock(&run_lock);

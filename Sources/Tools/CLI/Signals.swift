@@ -24,6 +24,9 @@ package enum Signals {
   /// Ignores SIGPIPE, so that writes to a closed pipe or socket fail with `EPIPE`.
   package static func ignoreBrokenPipes() { signal(SIGPIPE, SIG_IGN) }
 
+  /// Ignores SIGXFSZ, so that writes beyond `ulimit -f` fail with `EFBIG`.
+  package static func ignoreFileSizeLimit() { signal(SIGXFSZ, SIG_IGN) }
+
   /// Ignores SIGHUP until `hangUps()` is called.
   package static func ignoreHangUps() { signal(SIGHUP, SIG_IGN) }
 

@@ -8,7 +8,9 @@ import RoostNode
 import RoostPlatform
 
 Memory.retainFreedMemory()
+StandardStreams.openIfClosed()
 Signals.ignoreBrokenPipes()
+Signals.ignoreFileSizeLimit()
 // `systemctl reload` sends SIGHUP, which must not kill a node that is starting or has no TLS.
 Signals.ignoreHangUps()
 Process.raiseDescriptorLimit()
@@ -65,10 +67,10 @@ do {
     await node.stop()
   }
   try await node.run()
-  ServerLog.write(.info, "shutdown complete")
+  ServerLog.write(.info, "shutdown complete", isLast: true)
   Process.exit(0)
 } catch {
   let error = error as? NodeError ?? .system("\(error)")
-  ServerLog.write(.error, error.message)
+  ServerLog.write(.error, error.message, isLast: true)
   Process.exit(ServerArguments.exitCode(for: error))
 }
