@@ -19,7 +19,7 @@ public final class ClusterClient: Sendable {
   @TaskLocal static var deadline: ClientClock.Instant?
 
   let engine: ClientEngine
-  let configuration: ClientConfiguration
+  package let configuration: ClientConfiguration
   let grantKeys = GrantKeys()
   let shutdown = Mutex(ShutdownState())
   let didClose = OneTimeEvent()

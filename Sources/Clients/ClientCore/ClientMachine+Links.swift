@@ -12,8 +12,9 @@ extension ClientMachine {
   }
 
   /// Starts the connect timeout, now that the endpoint's address is known.
-  package mutating func didFinishLookup(for link: LinkID, now: Instant) {
+  package mutating func didFinishLookup(for link: LinkID, addressCount: Int, now: Instant) {
     guard let index = endpoint(of: link) else { return }
+    endpoints[index].addressCount = addressCount
     endpoints[index].state = .connecting(since: now)
     endpoints[index].clearTimeouts()
   }

@@ -52,9 +52,11 @@ package struct Endpoint: Sendable {
   /// The cluster time that the node reported at the local time `openedAt`.
   var clusterTime = ClusterTime.zero
   var openedAt = Instant(nanoseconds: 0)
-  /// The number of times that a connection attempt may continue after a timeout.
-  private var maxExtensionCount = 0
-  /// The number of times that the current attempt has done so.
+  /// The number of addresses that the endpoint's name stands for.
+  var addressCount = 1
+  /// The number of connection attempts that have timed out since one was quick.
+  private var timeoutCount = 0
+  /// The number of times that the current attempt has continued after a timeout.
   private var extensionCount = 0
   var failureCount = 0
   var failure: String?
@@ -79,10 +81,10 @@ package struct Endpoint: Sendable {
 
   /// Restarts the timeout of a connection attempt, or returns `false` if the attempt must end.
   ///
-  /// Each attempt that ends this way doubles the time for the next, up to four timeouts.
+  /// The time for an attempt doubles whenever every address has timed out, up to four timeouts.
   mutating func extendAttempt(now: Instant) -> Bool {
-    guard extensionCount < maxExtensionCount else {
-      maxExtensionCount = min(2 * maxExtensionCount + 1, 3)
+    guard extensionCount + 1 < 1 << min(timeoutCount / addressCount, 2) else {
+      timeoutCount += 1
       return false
     }
     extensionCount += 1
@@ -94,7 +96,7 @@ package struct Endpoint: Sendable {
 
   mutating func didOpen() {
     state = .open
-    if extensionCount == 0 { maxExtensionCount = 0 }
+    if extensionCount == 0 { timeoutCount = 0 }
   }
 
   /// Records the round trip of a step of the connection attempt.

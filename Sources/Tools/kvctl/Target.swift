@@ -205,7 +205,7 @@ struct Target {
 
   // MARK: Running commands
 
-  /// Waits until one of the addresses is resolved, or until every lookup has failed.
+  /// Waits until one of the addresses is resolved, or until every lookup has failed or timed out.
   ///
   /// Without `--timeout`, a command would otherwise take a slow name server for a failed cluster.
   static func resolveAny(of addresses: [String]) async {
@@ -214,8 +214,14 @@ struct Target {
       guard case .name(let name)? = Destination(address) else { return }
       Resolver.shared.lookUp(name) { continuation.yield(name) }
     }
+    // This allows for two dead entries in resolv.conf.
+    let timer = Task {
+      try await Task.sleep(for: .seconds(12))
+      continuation.finish()
+    }
+    defer { timer.cancel() }
     for await name in finishedNames.prefix(addresses.count)
-    where Resolver.shared.firstAddress(of: name) != nil { return }
+    where !Resolver.shared.addresses(of: name).isEmpty { return }
   }
 
   /// Runs `body` with a new client.

@@ -148,6 +148,19 @@ def slow_name_server():
 
 
 @case
+def empty_node_answers_first():
+    names = NameServer("127.0.0.1")
+    replace_file("/etc/hosts", "127.0.0.1 localhost node1.test")
+    with NamedCluster() as nodes:
+        nodes.kill(0)
+        shutil.rmtree(nodes.data(0))
+        nodes.start(0)
+        wait_until(lambda: nodes.log(0).read_text().count("listening on") == 2, "the empty node")
+        names.delay = 5
+        nodes.kvctl("member", "replace", "1", "--yes", "--timeout", "1m")
+
+
+@case
 def failed_name_server():
     names = NameServer("127.0.0.1")
     with NamedCluster() as nodes:

@@ -47,17 +47,30 @@ extension ClusterClient {
     }
   }
 
-  /// Makes calls to particular endpoints, and repeats them all until one gets a response.
+  /// Requests the status of particular endpoints, and retries until a member responds.
   ///
-  /// The others aren't repeated after that, so a dead member adds little time.
+  /// The other endpoints aren't retried after that, so a dead member adds little time.
   func survey(_ calls: [CallKind], until deadline: ClientClock.Instant) async -> [CallResult] {
-    var attemptCount = 0
-    while true {
-      let results = await surveyOnce(calls, within: clock.now.duration(to: deadline))
-      attemptCount += 1
-      let mayRepeat = !configuration.failsFast || attemptCount < 2
-      guard mayRepeat, results.allSatisfy(\.isUnreachable) else { return results }
+    var results = await surveyOnce(calls, within: clock.now.duration(to: deadline))
+    while needsRetry(results) {
+      let indexes = calls.indices.filter { results[$0].unreachableFailure != nil }
+      let retries = await surveyOnce(
+        indexes.map { calls[$0] },
+        within: clock.now.duration(to: deadline)
+      )
+      for (index, result) in zip(indexes, retries) { results[index] = result }
+      if configuration.failsFast || clock.now >= deadline { break }
     }
+    return results
+  }
+
+  private func needsRetry(_ results: [CallResult]) -> Bool {
+    let failures = results.compactMap(\.unreachableFailure)
+    if failures.count == results.count { return true }
+    // An empty node knows nothing about the cluster, whose members may only be slow to reach.
+    let nodes = results.compactMap(\.nodeStatus)
+    return !nodes.isEmpty && nodes.allSatisfy(\.members.isEmpty)
+      && failures.contains { $0.endpoints.contains(where: \.hasTimedOut) }
   }
 
   private func surveyOnce(_ calls: [CallKind], within timeout: Duration) async -> [CallResult] {
@@ -158,8 +171,8 @@ extension Entry where Value == [UInt8] {
 }
 
 extension CallResult {
-  fileprivate var isUnreachable: Bool {
-    if case .failed(let failure) = self { failure.reason == .unreachable } else { false }
+  fileprivate var unreachableFailure: CallFailure? {
+    if case .failed(let failure) = self, failure.reason == .unreachable { failure } else { nil }
   }
 
   var nodeStatus: NodeStatus? {

@@ -433,7 +433,8 @@ actor ClientEngine: LoopDriver {
     for (id, (lookup, endpoint)) in lookups {
       do throws(HostName.LookupError) {
         guard let address = try resolver.address(from: lookup) else { continue }
-        machine.didFinishLookup(for: id, now: self.now)
+        let count = resolver.addresses(of: lookup.name).count
+        machine.didFinishLookup(for: id, addressCount: count, now: self.now)
         open(id, endpoint, address)
       } catch {
         fail(id, endpoint, because: "DNS lookup failed: \(error.reason)")

@@ -51,6 +51,8 @@ class Request(NamedTuple):
     path: str
     body: bytes | None = None
     headers: dict[str, str] = {}
+    # The time at which the caller stops waiting, however quick each step has been.
+    deadline: float = math.inf
 
     def with_key(self, key: str) -> Request:
         return self._replace(headers={**self.headers, "Idempotency-Key": key})
@@ -168,7 +170,8 @@ class Transport:
         while True:
             sent_at, limit = now(), min(attempt_timeout, self.attempt_timeout)
             if not late_attempts:
-                limit = max(min(limit, deadline - sent_at), 0.05)
+                limit = _capped(limit, deadline)
+                request = request._replace(deadline=deadline)
             attempt_count += 1
             try:
                 body = self.attempt(index, request, limit)
@@ -208,7 +211,8 @@ class Transport:
         """Sends a request to one node. An error's outcome describes only this attempt."""
         connection, is_sent = None, False
         try:
-            connection = self._take_idle(index, timeout) or self.connect(index, timeout)
+            connection = self._take_idle(index) or self.connect(index, timeout, request.deadline)
+            connection.settimeout(_capped(timeout, request.deadline))
             # A node can reject a request before it has read all of it, so look for the reason.
             with contextlib.suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLSyscallError):
                 connection.sendall(self.encode(index, request))
@@ -241,10 +245,11 @@ class Transport:
             return PermissionDenied("certificateRejected", message)
         return Unavailable("unreachable", message, is_sent)
 
-    def connect(self, index: int, timeout: float) -> socket.socket:
+    def connect(self, index: int, timeout: float, deadline: float = math.inf) -> socket.socket:
         address = self.addresses[index]
-        sock = self._dial(address, timeout)
+        sock = self._dial(address, timeout, deadline)
         if address.port and (context := self.credentials.context()):
+            sock.settimeout(_capped(timeout, deadline))
             return context.wrap_socket(sock, server_hostname=address.host)
         return sock
 
@@ -256,7 +261,7 @@ class Transport:
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         return f"{request.method} {request.path} HTTP/1.1\r\n{lines}\r\n".encode() + body
 
-    def _dial(self, address: Address, timeout: float) -> socket.socket:
+    def _dial(self, address: Address, timeout: float, deadline: float) -> socket.socket:
         if address.port is None:
             with socket.socket(socket.AF_UNIX) as sock:
                 sock.settimeout(timeout)
@@ -270,7 +275,7 @@ class Transport:
         while True:
             host = hosts.pop(0)
             try:
-                sock = socket.create_connection((host, address.port), timeout)
+                sock = socket.create_connection((host, address.port), _capped(timeout, deadline))
                 _set_tcp_options(sock)
                 return sock
             except OSError as error:
@@ -278,7 +283,7 @@ class Transport:
                 if not hosts or isinstance(error, socket.timeout):
                     raise
 
-    def _take_idle(self, index: int, timeout: float) -> socket.socket | None:
+    def _take_idle(self, index: int) -> socket.socket | None:
         if self._pid != os.getpid():
             # A forked process shares its parent's sockets, and would read the parent's responses.
             self.close()
@@ -290,7 +295,6 @@ class Transport:
                 return None
             # Writing to a connection that the node has closed would leave the outcome unknown.
             if not _is_readable(connection):
-                connection.settimeout(timeout)
                 return connection
             connection.close()
 
@@ -298,6 +302,10 @@ class Transport:
         with contextlib.suppress(IndexError):
             while True:
                 self._idle[index].pop().close()
+
+
+def _capped(timeout: float, deadline: float) -> float:
+    return max(min(timeout, deadline - now()), 0.05)
 
 
 def _may_have_happened(error: Error, earlier: bool) -> bool:

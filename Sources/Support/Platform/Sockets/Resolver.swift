@@ -56,14 +56,14 @@ package final class Resolver: Sendable {
 
   /// Starts a lookup unless the name has been resolved before.
   package func prefetch(_ name: HostName) {
-    if firstAddress(of: name) == nil { lookUp(name) {} }
+    if addresses(of: name).isEmpty { lookUp(name) {} }
   }
 
   /// Returns the address to connect to, or `nil` if the caller must keep waiting.
   package func address(from lookup: Lookup) throws(HostName.LookupError) -> SocketAddress? {
     let result = lookup.result.withLock { $0 }
     guard result != nil || SystemClock.monotonicNanoseconds() >= lookup.deadline else { return nil }
-    if let address = firstAddress(of: lookup.name) { return address }
+    if let address = addresses(of: lookup.name).first { return address }
     return try result?.get().first
   }
 
@@ -76,9 +76,9 @@ package final class Resolver: Sendable {
     }
   }
 
-  /// Returns the address that the next attempt would use, or `nil` if none is known.
-  package func firstAddress(of name: HostName) -> SocketAddress? {
-    entries.withLock { $0[name]?.addresses.first }
+  /// Returns the known addresses, in the order in which attempts use them.
+  package func addresses(of name: HostName) -> [SocketAddress] {
+    entries.withLock { $0[name]?.addresses ?? [] }
   }
 
   private func start(_ lookup: Lookup) {

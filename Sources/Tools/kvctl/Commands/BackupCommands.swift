@@ -129,7 +129,9 @@ enum BackupCommands {
         if isLocal { report.warnings += missingWrites(of: backup) }
         return report
       } catch let error as RoostError
-        where error.isTransient && output != nil && attempt < maxAttempts
+        where error.isTransient
+        && (hasStarted || ContinuousClock.now - start < cluster.configuration.timeout)
+        && output != nil && attempt < maxAttempts
       {
         attempt += 1
         if hasStarted { Output.note("restarting the backup from another node: \(error)") }

@@ -29,10 +29,10 @@ enum DoctorCommand {
     }
   }
 
-  /// Times 20 sequential reads and returns a problem if the median exceeds 50 ms.
+  /// Times up to 20 sequential reads, and returns a problem if the median exceeds 50 ms.
   private static func checkReadLatency(_ cluster: ClusterClient) async throws -> Problem? {
     var latencies: [Duration] = []
-    for _ in 0..<20 {
+    while latencies.count < 20, latencies.reduce(.zero, +) < .seconds(2) {
       let start = ContinuousClock.now
       _ = try await cluster.revision()
       latencies.append(ContinuousClock.now - start)

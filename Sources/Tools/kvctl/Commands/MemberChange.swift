@@ -1,6 +1,7 @@
 import RoostBase
 import RoostCLI
 import RoostClient
+import RoostPlatform
 import RoostReports
 import RoostWire
 
@@ -13,14 +14,27 @@ struct MemberChange {
 
   let target: Target
   private let cluster: ClusterClient
-  private let timeout: Duration
+  private var deadline: ClientClock.Instant
   /// The status before the change.
   private let status: ClusterStatus
 
   init(in target: Target, within timeout: Duration) async throws {
-    (self.target, self.timeout) = (target, timeout)
+    self.target = target
     cluster = try ClusterClient(target.configuration)
+    deadline = cluster.clock.now.advanced(by: timeout)
     status = try await target.requireStatus(of: cluster)
+  }
+
+  /// The time that remains for all steps of the change.
+  private var timeout: Duration { max(cluster.clock.now.duration(to: deadline), .zero) }
+
+  /// Asks for confirmation, and returns the change with the time that it had left before.
+  func confirmed(_ arguments: inout Arguments, _ question: String) throws -> MemberChange {
+    let remaining = timeout
+    try arguments.confirm(question)
+    var change = self
+    change.deadline = cluster.clock.now.advanced(by: remaining)
+    return change
   }
 
   /// The members before the change.
@@ -137,6 +151,7 @@ struct MemberChange {
   /// Adds nodes in a single membership change.
   func add(_ addresses: [String], as role: MembershipRole) async throws -> Report {
     var (ids, updates): ([MemberID], [MembershipUpdate]) = ([], [])
+    for case .name(let name)? in addresses.map(Destination.init) { Resolver.shared.prefetch(name) }
     for address in addresses {
       let node = try await joinableNode(at: address)
       if let old = try? member(node.id), old.incarnation != node.incarnation, node.members.isEmpty {
@@ -239,7 +254,9 @@ struct MemberChange {
 
   private func state(ofNodeAt address: String) async throws -> MemberState {
     guard target.configuration.failsFast else {
-      return try await cluster.admin.waitForNode(at: address)
+      return try await cluster.withDeadline(deadline) {
+        try await cluster.admin.waitForNode(at: address)
+      }
     }
     await Target.resolveAny(of: [address])
     return try await cluster.admin.state(ofNodeAt: address)

@@ -124,7 +124,8 @@ enum MemberCommands {
     let member = try change.nextMember(&arguments)
     try await change.requireQuorum(without: member)
     let voterCount = change.members.count { $0.isVoter && $0.id != member.id }
-    try arguments.confirm(
+    let change = try change.confirmed(
+      &arguments,
       """
       Remove node \(member.id) at \(member.address) from \(change.target.displayName), leaving \
       \(HumanFormat.count(UInt64(voterCount), "voter"))? It can never rejoin with its data.
@@ -141,14 +142,18 @@ enum MemberCommands {
     let consequence = "Node \(id) will be unable to rejoin with its existing data."
     guard arguments.hasPositional else {
       let member = try change.member(id)
-      try arguments.confirm(
+      let change = try change.confirmed(
+        &arguments,
         "Replace node \(id) with the empty node that has its ID? \(consequence)"
       )
       return try await change.replace(member)
     }
     // When a replacement is retried, the old member may already have been removed.
     let address = HostAddress.addingDefaultPort(to: try arguments.next("ADDRESS"))
-    try arguments.confirm("Replace node \(id) with the node at \(address)? \(consequence)")
+    let change = try change.confirmed(
+      &arguments,
+      "Replace node \(id) with the node at \(address)? \(consequence)"
+    )
     return try await change.replace(id, withNodeAt: address)
   }
 
