@@ -2,7 +2,7 @@ import RoostLibc
 
 /// Keeps a server independent of what its standard streams are connected to.
 package enum StandardStreams {
-  /// Standard error, or a nonblocking descriptor of its terminal, where even a short write can block.
+  /// Standard error, or a nonblocking descriptor of its terminal, where any write can block.
   private static let errorDescriptor: Int32 = {
     // SAFETY: `ttyname` returns a null-terminated string, and nothing else calls it.
     guard let path = unsafe ttyname(STDERR_FILENO) else { return STDERR_FILENO }

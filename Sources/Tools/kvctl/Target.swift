@@ -83,9 +83,9 @@ struct Target {
       let isIndependent = files == explicitFiles && (addressText ?? options.authority) != nil
       if !isIndependent, files.hasOtherAuthority(than: saved) {
         throw UsageError(
-          "the CA in \(files.authority ?? "") differs from that of the saved cluster '\(saved.name)'",
+          "\(files.authority ?? "") differs from the CA of the saved cluster '\(saved.name)'",
           hint:
-            "remove \(options.authority == nil ? "ROOST_TLS_CA" : "--tls-ca"), or select its cluster"
+            "remove \(options.authority == nil ? "ROOST_TLS_CA" : "--tls-ca"), or use its cluster"
         )
       }
     }

@@ -6,14 +6,14 @@ import Synchronization
 
 /// Writes log messages to standard error with a timestamp and level.
 ///
-/// If the reader falls behind, messages are dropped and counted, because waiting would stop the node.
+/// If the reader falls behind, messages are dropped and counted, so that the node never waits.
 enum ServerLog {
   /// Whether to write one JSON object per line, for log collectors.
   static let isJSON = Atomic(false)
   /// The output that didn't fit, and the number of messages that were dropped after it.
   private static let backlog = Mutex((bytes: [UInt8](), droppedCount: 0))
 
-  /// Logs a message. Only the last one, which says why the process exits, waits for the reader.
+  /// Logs a message, and waits for the reader only if it says why the process exits.
   static func write(_ level: RoostLogLevel, _ text: String, isLast: Bool = false) {
     let timeout: Int32 = isLast ? 2000 : 0
     // Show the latest message in `systemctl status`.

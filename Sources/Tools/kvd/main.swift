@@ -36,7 +36,7 @@ do throws(NodeError) {
 do throws(SystemError) {
   try Signals.installHandlers()
 } catch {
-  ServerLog.write(.error, "\(error)")
+  ServerLog.write(.error, "\(error)", isLast: true)
   Process.exit(NodeExitCode.system)
 }
 

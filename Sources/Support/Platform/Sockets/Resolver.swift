@@ -2,7 +2,7 @@ import Synchronization
 
 /// Resolves host names on background threads, and remembers the last result for each name.
 ///
-/// Every connection attempt starts a lookup, so that it finds a member that has moved. If the lookup
+/// Every connection attempt starts a lookup, which finds a member that has moved. If the lookup
 /// is slow or fails, the attempt uses the last result, like the stale answers of RFC 8767.
 package final class Resolver: Sendable {
   package typealias Function = @Sendable (HostName) throws(HostName.LookupError) -> [SocketAddress]
