@@ -68,7 +68,7 @@ class Walkthrough:
     def start_a_secure_cluster(self, blocks):
         self.follow(blocks[:1])
         assert not any(map(self.is_ready, self.hosts)), "the nodes didn't wait"
-        assert request("node1", tls_context(self.setup_dir), "GET", "/v1/status")[0] == 403
+        assert request("node1", tls_context(self.setup_dir), "GET", "/v1/status")[0] == 503
         self.follow(blocks[1:])
         assert self.admin.shell("kvctl init", check=False).returncode == 4
         for server in self.servers.values():
