@@ -163,6 +163,7 @@ import Testing
     try session.require("kvctl put k v && kvctl backup create file && kvctl backup create file")
     for node in 1...2 { servers.crash(node) }
     try servers.start(3, ["--bootstrap"])
+    try await servers.waitForStatus(of: 3)
     let stale = try session.run(
       "kvctl backup create --local file",
       through: ["unix:d3/admin.socket"]

@@ -32,11 +32,13 @@ extension Admin {
   }
 
   /// Returns the status of a node that may still be starting.
-  package func waitForNode(at address: String) async throws -> MemberState {
+  private func waitForNode(at address: String) async throws -> MemberState {
     let (clock, deadline) = (cluster.clock, cluster.callDeadline)
     guard Destination(address) != nil else { throw ClusterClient.invalidEndpoint(address) }
     while true {
-      do { return try await state(ofNodeAt: address) } catch let error as RoostError {
+      do { return try await state(ofNodeAt: address, failsFast: true) } catch let error
+        as RoostError
+      {
         guard !cluster.didClose.hasHappened else { throw RoostError.closed }
         try await clock.sleep(until: min(clock.now.advanced(by: .milliseconds(100)), deadline))
         guard clock.now < deadline else { throw RoostError(.unreachable, error.summary) }
@@ -108,10 +110,11 @@ extension Admin {
   }
 
   /// Queries a node that may not be among this client's endpoints.
-  package func state(ofNodeAt address: String) async throws -> MemberState {
+  package func state(ofNodeAt address: String, failsFast: Bool = false) async throws -> MemberState
+  {
     var configuration = cluster.configuration
     configuration.endpoints = [address]
-    configuration.failsFast = true
+    configuration.failsFast = failsFast
     configuration.sessionLifetime = nil
     configuration.hooks = ClientHooks()
     let report = try await ClusterClient.with(configuration) { await $0.admin.status().first }

@@ -47,30 +47,34 @@ extension ClusterClient {
     }
   }
 
-  /// Requests the status of particular endpoints, and retries until a member responds.
+  /// Requests the status of particular endpoints, and retries timeouts until a member responds.
   ///
-  /// The other endpoints aren't retried after that, so a dead member adds little time.
+  /// Nothing is retried after that, so a dead member adds little time.
   func survey(_ calls: [CallKind], until deadline: ClientClock.Instant) async -> [CallResult] {
     var results = await surveyOnce(calls, within: clock.now.duration(to: deadline))
-    while needsRetry(results) {
+    // A refusal is final too, except that a name may have another address.
+    var shouldRetry =
+      results.allSatisfy { $0.unreachableFailure != nil } || isWaitingForMember(results)
+    while shouldRetry {
       let indexes = calls.indices.filter { results[$0].unreachableFailure != nil }
       let retries = await surveyOnce(
         indexes.map { calls[$0] },
         within: clock.now.duration(to: deadline)
       )
       for (index, result) in zip(indexes, retries) { results[index] = result }
-      if configuration.failsFast || clock.now >= deadline { break }
+      shouldRetry = !configuration.failsFast && clock.now < deadline && isWaitingForMember(results)
     }
     return results
   }
 
-  private func needsRetry(_ results: [CallResult]) -> Bool {
+  /// Returns whether only empty nodes have responded, if any, while some endpoint has timed out.
+  private func isWaitingForMember(_ results: [CallResult]) -> Bool {
     let failures = results.compactMap(\.unreachableFailure)
-    if failures.count == results.count { return true }
-    // An empty node knows nothing about the cluster, whose members may only be slow to reach.
+    guard failures.contains(where: { $0.endpoints.contains(where: \.hasTimedOut) }) else {
+      return false
+    }
     let nodes = results.compactMap(\.nodeStatus)
-    return !nodes.isEmpty && nodes.allSatisfy(\.members.isEmpty)
-      && failures.contains { $0.endpoints.contains(where: \.hasTimedOut) }
+    return nodes.isEmpty ? failures.count == results.count : nodes.allSatisfy(\.members.isEmpty)
   }
 
   private func surveyOnce(_ calls: [CallKind], within timeout: Duration) async -> [CallResult] {

@@ -53,7 +53,7 @@ package struct MembershipUpdate: Sendable, Hashable {
 extension Admin {
   /// Queries all endpoints concurrently for their status.
   ///
-  /// The call retries like any other until one endpoint responds, but not for the remaining ones.
+  /// Until a member responds, the call retries if an endpoint is slow, but not if all are refused.
   ///
   /// - Returns: One report per endpoint, in configuration order.
   public func status() async -> [MemberReport] {

@@ -253,13 +253,7 @@ struct MemberChange {
   }
 
   private func state(ofNodeAt address: String) async throws -> MemberState {
-    guard target.configuration.failsFast else {
-      return try await cluster.withDeadline(deadline) {
-        try await cluster.admin.waitForNode(at: address)
-      }
-    }
-    await Target.resolveAny(of: [address])
-    return try await cluster.admin.state(ofNodeAt: address)
+    try await cluster.withDeadline(deadline) { try await cluster.admin.state(ofNodeAt: address) }
   }
 
   private func joinableNode(at address: String) async throws -> MemberState {
