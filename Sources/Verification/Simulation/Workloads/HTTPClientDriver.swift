@@ -131,7 +131,11 @@ final class HTTPClientDriver: TextClientDriver {
     // After a clock jump, a cluster with a small deduplication table can keep rejecting requests.
     // The rejections can last as long as the amount by which the clock was ahead.
     let isOverloaded = response.json["code"] == .string("overloaded")
-    cluster.history[call.historyIndex].wasRejectedAtCapacity = isOverloaded
+    // An impaired member's error says nothing about whether the majority has capacity again.
+    let majority = cluster.healthyMajority
+    if isOverloaded || majority.isEmpty || majority.contains(client.node) {
+      cluster.history[call.historyIndex].wasRejectedAtCapacity = isOverloaded
+    }
     if isOverloaded, cluster.now >= call.deadline, !call.mayHaveExecuted {
       return finish(.replied(Failure(.overloaded).encoded()))
     }
