@@ -144,6 +144,9 @@ extension SimulationPlan {
   /// Adds an incident, and a client for each protocol that has none.
   package mutating func addIncident(_ impairment: LifecyclePlan.Impairment) {
     lifecycle.procedures.append(.incident(impairment))
+    // At one entry per round trip, the member would need longer to catch up than its clients have.
+    settings.inFlightMessageLimit = RaftConfiguration().inFlightMessageLimit
+    settings.inFlightByteLimit = RaftConfiguration().inFlightByteLimit
     for behavior in [HTTPClientPlan.Behavior.requests, .watches, .locks, .etcd]
     where !httpClients.contains(where: { $0.behavior == behavior }) {
       var client = HTTPClientPlan(behavior)
