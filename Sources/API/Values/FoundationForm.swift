@@ -10,7 +10,7 @@ enum FoundationForm {
   case data
   /// The absolute URL as a string.
   case url
-  /// A number with all of its digits, or the string `NaN`.
+  /// A number with all of its digits, or the same object as a `Double` for NaN.
   case decimal
 
   init?(of type: Any.Type) {
@@ -35,16 +35,16 @@ enum FoundationForm {
       return .string(Self.absoluteURL(slot.tree))
     case .decimal:
       let text = String(describing: value)
-      return text == "NaN" ? .string(text) : .number(text: text)
+      return text == "NaN" ? .nonfinite("nan") : .number(text: text)
     }
   }
 
-  /// Decodes a value from its JSON form, or from the form of its own `Codable` conformance.
+  /// Decodes a value from its JSON form.
   func decode<Value: Decodable>(_ type: Value.Type, from decoder: TreeDecoder) throws -> Value {
     func invalid(_ reason: String) -> DecodingError {
       .dataCorrupted(.init(codingPath: decoder.codingPath, debugDescription: reason))
     }
-    var fields = decoder.tree
+    let fields: JSON
     switch (self, decoder.tree) {
     case (.data, .string(let text)):
       guard let bytes = Base64.decode(text),
@@ -53,10 +53,11 @@ enum FoundationForm {
       else { throw invalid("invalid Base64") }
       return value
     case (.url, .string): fields = .members(("relative", decoder.tree))
-    case (.decimal, .number(let text)), (.decimal, .string(let text)):
+    case (.decimal, .nonfinite("nan")): fields = DecimalFields.nan.tree
+    case (.decimal, .number(let text)):
       guard let decimal = DecimalFields(text) else { throw invalid("invalid Decimal \(text)") }
       fields = decimal.tree
-    default: break
+    default: throw decoder.mismatchError(type, "\(type)")
     }
     return try Value(from: TreeDecoder(tree: fields, codingPath: decoder.codingPath))
   }
@@ -81,14 +82,15 @@ private struct DecimalFields {
   private var exponent = 0
   private var isNegative = false
 
-  /// Parses a JSON number or `NaN`, returning `nil` if it is malformed or out of range.
+  /// NaN, which `Decimal` represents as a negative zero.
+  static let nan = DecimalFields(isNegative: true)
+
+  private init(isNegative: Bool) { self.isNegative = isNegative }
+
+  /// Parses a JSON number, returning `nil` if it is malformed or out of range.
   ///
   /// Digits that don't fit in the mantissa are truncated.
   init?(_ text: String) {
-    guard text != "NaN" else {
-      isNegative = true
-      return
-    }
     let parts = text.utf8.split(omittingEmptySubsequences: false) { $0 | 0x20 == UInt8(ascii: "e") }
     guard parts.count <= 2, let scale = parts.count == 2 ? Int32(Substring(parts[1])) : 0 else {
       return nil

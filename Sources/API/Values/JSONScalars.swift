@@ -26,7 +26,7 @@ extension JSONScalar where Self: FixedWidthInteger {
     guard case .number(let digits) = tree else { return nil }
     // A larger `Double` may have been rounded.
     func exact(_ number: Double) -> Self? { abs(number) < 0x1p53 ? Self(exactly: number) : nil }
-    guard let value = Self(digits) ?? Double(digits).flatMap(exact) else { return nil }
+    guard let value = Self(digits) ?? Double(tree: tree).flatMap(exact) else { return nil }
     self = value
   }
 }
@@ -45,15 +45,19 @@ extension UInt64: JSONScalar {}
 extension UInt128: JSONScalar {}
 
 extension JSONScalar where Self: BinaryFloatingPoint & LosslessStringConvertible {
-  /// A JSON number, or a string for infinity and NaN, which JSON numbers can't represent.
-  var tree: JSON { isFinite ? .number(text: description) : .string(description) }
+  var tree: JSON { isFinite ? .number(text: description) : .nonfinite(isNaN ? "nan" : description) }
 
   init?(tree: JSON) {
     switch tree {
-    case .number(let digits): self.init(digits)
-    case .string(let text):
-      guard let value = Self(text), !value.isFinite else { return nil }
+    case .number(let digits):
+      // A number that is out of range must not become infinity or zero.
+      guard let value = Self(digits), value.isFinite, !value.isZero || denotesZero(digits) else {
+        return nil
+      }
       self = value
+    case .nonfinite("inf"): self = .infinity
+    case .nonfinite("-inf"): self = -.infinity
+    case .nonfinite("nan"): self = .nan
     default: return nil
     }
   }
@@ -61,3 +65,14 @@ extension JSONScalar where Self: BinaryFloatingPoint & LosslessStringConvertible
 
 extension Double: JSONScalar {}
 extension Float: JSONScalar {}
+
+extension JSON {
+  /// Returns the stored form of `inf`, `-inf`, or `nan`, for which JSON has no numbers.
+  ///
+  /// It isn't a string, because a type that accepts both would then read some text as a number.
+  static func nonfinite(_ name: String) -> JSON { .members(("$float", .string(name))) }
+}
+
+private func denotesZero(_ number: String) -> Bool {
+  number.prefix { $0 != "e" && $0 != "E" }.allSatisfy { "-0.".contains($0) }
+}

@@ -12,14 +12,15 @@ struct TreeDecoder: Decoder {
       return try form.decode(type, from: self)
     }
     guard let value = scalar.init(tree: tree) as? Value else {
-      throw typeMismatchError(type, "\(type)")
+      throw mismatchError(type, "\(type)")
     }
     return value
   }
 
-  private func typeMismatchError(_ type: Any.Type, _ expected: String) -> DecodingError {
+  func mismatchError(_ type: Any.Type, _ expected: String) -> DecodingError {
     let message = "expected \(expected) but found \(typeDescription)"
-    return .typeMismatch(type, .init(codingPath: codingPath, debugDescription: message))
+    let context = DecodingError.Context(codingPath: codingPath, debugDescription: message)
+    return tree == .null ? .valueNotFound(type, context) : .typeMismatch(type, context)
   }
 
   /// The JSON type of the value, for use in error messages.
@@ -38,7 +39,7 @@ struct TreeDecoder: Decoder {
     keyedBy type: Name.Type
   ) throws -> KeyedDecodingContainer<Name> {
     guard case .object(let members) = tree else {
-      throw typeMismatchError([String: Any].self, "an object")
+      throw mismatchError([String: Any].self, "an object")
     }
     // The parser rejects duplicate keys, so this can't trap.
     let fields = Dictionary(uniqueKeysWithValues: members.map { ($0.name, $0.value) })
@@ -46,7 +47,7 @@ struct TreeDecoder: Decoder {
   }
 
   func unkeyedContainer() throws -> any UnkeyedDecodingContainer {
-    guard case .array(let elements) = tree else { throw typeMismatchError([Any].self, "an array") }
+    guard case .array(let elements) = tree else { throw mismatchError([Any].self, "an array") }
     return UnkeyedContainer(elements: elements, codingPath: codingPath)
   }
 
@@ -150,7 +151,11 @@ struct TreeDecoder: Decoder {
       try decoder(key).unkeyedContainer()
     }
 
-    func superDecoder() throws -> any Decoder { try decoder("super".codingKey) }
-    func superDecoder(forKey key: Key) throws -> any Decoder { try decoder(key) }
+    func superDecoder() -> any Decoder { decoderOrNull("super".codingKey) }
+    func superDecoder(forKey key: Key) -> any Decoder { decoderOrNull(key) }
+
+    private func decoderOrNull(_ key: any CodingKey) -> TreeDecoder {
+      TreeDecoder(tree: fields[key.stringValue] ?? .null, codingPath: codingPath + [key])
+    }
   }
 }

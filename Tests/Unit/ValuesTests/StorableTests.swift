@@ -38,7 +38,8 @@ import Testing
     #expect(
       try Self.text(Self.job) == #"""
         {"bytes":[0,255],"id":18446744073709551615,"isDone":false,"mail":"a\"b\\c\n\u0001😀","shapes":[\#
-        {"dot":{}},{"line":{"from":[0.1,5e-324],"to":[-0.0,"inf"]}}],"tags":{"a":-2,"z":1,"é":3}}
+        {"dot":{}},{"line":{"from":[0.1,5e-324],"to":[-0.0,{"$float":"inf"}]}}],\#
+        "tags":{"a":-2,"z":1,"é":3}}
         """#
     )
   }

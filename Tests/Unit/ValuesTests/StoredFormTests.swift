@@ -92,9 +92,12 @@ import Testing
     }
   }
 
-  @Test func decodesFormsOfFoundationsOwnConformances() throws {
-    #expect(try [Data](decoding: Array("[[1,2]]".utf8)) == [Data([1, 2])])
-    #expect(try URL(decoding: Array(#"{"relative":"a:b"}"#.utf8)) == URL(string: "a:b"))
+  @Test func storesNonfiniteNumbersAsObjects() throws {
+    try Self.expect(Double.infinity, is: #"{"$float":"inf"}"#)
+    try Self.expect(-Float.infinity, is: #"{"$float":"-inf"}"#)
+    let nan = Array(#"{"$float":"nan"}"#.utf8)
+    #expect(try Double.signalingNaN.encoded() == nan && Decimal.nan.encoded() == nan)
+    #expect(try Double(decoding: nan).isNaN)
   }
 
   @Test func storesEveryIntegerTypeAsDecimal() throws {
