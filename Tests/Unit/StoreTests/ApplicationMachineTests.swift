@@ -157,6 +157,11 @@ struct Inventory: StateMachine {
     #expect(reply == .failure(Failure(.fenced, bytes: staleFence.lock)))
   }
 
+  @Test func queryIsRetriedUntilFirstVersionIsCommitted() throws {
+    let fixture = Fixture(TypedMachine<Inventory>(), version: 0)
+    #expect(try fixture.read("a") == .failure(Failure(.busy)))
+  }
+
   // Invariants: M4.
   @Test func rejectsNewCommandUntilFeatureLevelIsRaised() throws {
     var fixture = Fixture(TypedMachine<Inventory>(), version: 1)

@@ -91,7 +91,9 @@ extension ReplicatedState {
   }
 
   func queryMachine(_ query: [UInt8], into output: inout [UInt8]) throws(Failure) {
-    guard let machine, level.machine > 0 else { throw Failure(.unsupported) }
+    guard let machine else { throw Failure(.unsupported) }
+    // A new cluster's leader commits the machine's version once every member has reported it.
+    guard level.machine > 0 else { throw Failure(.busy) }
     let time = Duration.nanoseconds(Int64(clamping: displayTime.rawValue))
     let reply = machine.answer(query, at: QueryContext(time: time, version: Int(level.machine)))
     Reply.machine(reply.limited(to: CommandLimits.valueByteCount)).encode(into: &output)

@@ -14,7 +14,9 @@ import Testing
   /// The error codes of the state machine that no entry produces.
   private static let unusedCodes: Set<ErrorCode> = [
     // The store reports a transaction that is nested too deeply as malformed.
-    .nestedTooDeep
+    .nestedTooDeep,
+    // Only a query of the state machine gets this from the store.
+    .busy,
   ]
 
   /// The store's messages that no entry produces.
