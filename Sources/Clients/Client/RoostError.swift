@@ -104,6 +104,9 @@ public struct RoostError: Error, Sendable, Hashable, CustomStringConvertible {
     /// The lock is in use with a different total number of permits.
     case lockModeMismatch
 
+    /// A job in a worker pool threw an error of the application's own.
+    case jobFailed
+
     // State machine errors.
 
     /// The state machine's `apply` method ran and threw an error.

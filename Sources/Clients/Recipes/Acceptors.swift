@@ -36,7 +36,12 @@ struct Acceptors: Sendable {
     _ handle: @escaping @Sendable (Int, Response) async -> Void
   ) {
     for (index, cluster) in clusters.enumerated() {
-      cluster.supervisor.start { await handle(index, await send(transaction, to: cluster)) }
+      cluster.supervisor.start {
+        let response = await send(transaction, to: cluster)
+        // The caller doesn't learn about the errors of a minority.
+        if case .failure(let error) = response { cluster.report(error, during: "majority request") }
+        await handle(index, response)
+      }
     }
   }
 

@@ -262,8 +262,10 @@ final class BreakerCore: Sendable {
     }
     // The mirror may be stale: another process's trial may have just restarted the cooldown. If
     // the read fails, the grant still has to be returned so that it is released.
-    let rest = try? await space.get("state/rest", as: [UInt8].self)
-    return Permit(grant: grant, isCoolingDown: rest != nil)
+    let isCoolingDown = await space.reportingError(during: "circuit breaker update") {
+      try await space.get("state/rest", as: [UInt8].self) != nil
+    }
+    return Permit(grant: grant, isCoolingDown: isCoolingDown ?? false)
   }
 
   private func end(_ trial: Trial, with outcome: Outcome) async {

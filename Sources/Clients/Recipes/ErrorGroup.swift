@@ -142,7 +142,9 @@ public struct ErrorGroup: Sendable {
       result = try await space.perform(request)
     } catch let error as RoostError where error.mayHaveHappened {
       // If this fails too, the participant may count as lost.
-      try? await finish(id, with: nil, under: grant)
+      await space.reportingError(during: "error group update") {
+        try await finish(id, with: nil, under: grant)
+      }
       throw error
     }
     if case .value(let entry?)? = result.steps.first { throw Failure(stored: entry.value) }
@@ -190,7 +192,10 @@ public struct ErrorGroup: Sendable {
     request.require(.exists("running" / id))
     request.perform(Self.recording(.lostParticipant))
     // Storing the failure only ensures that later ones don't replace it, so errors are harmless.
-    guard case .transaction(let result)? = try? await space.perform(request).steps.first,
+    let outcome = await space.reportingError(during: "error group update") {
+      try await space.perform(request)
+    }
+    guard case .transaction(let result)? = outcome?.steps.first,
       case .value(let entry?)? = result.steps.first
     else { return .lostParticipant }
     return Failure(stored: entry.value)

@@ -201,6 +201,8 @@ struct QueueStore: Sendable {
         try await remove(claimed) { _ in try await space.put(claimed.key, claimed.entry.value) }
         return element
       case .failure(let error):
+        let message = "cannot decode '\(claimed.key)': \(error)"
+        space.cluster.report(RoostError(.unreadable, message), during: "queue delivery")
         try await setAside(claimed, .unreadable, attempts: 0, message: "\(error)")
         return nil
       }

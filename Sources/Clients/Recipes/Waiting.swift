@@ -106,3 +106,17 @@ extension Keyspace {
     }
   }
 }
+
+extension Keyspace {
+  /// Runs a step that the caller can do without, and passes its error to the event hook.
+  @discardableResult
+  func reportingError<Value>(
+    during activity: String,
+    _ step: () async throws -> Value
+  ) async -> Value? {
+    do { return try await step() } catch {
+      if let error = error as? RoostError { cluster.report(error, during: activity) }
+      return nil
+    }
+  }
+}

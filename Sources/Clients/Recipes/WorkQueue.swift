@@ -167,9 +167,10 @@ public struct WorkQueue<Job: Storable>: Sendable {
   ///     the client is closing. No new jobs are claimed in that time.
   ///   - work: A closure that processes a job, and is cancelled if the worker loses the job. If it
   ///     throws, the job is redelivered after 100 ms, doubling with each attempt up to 51 s.
-  ///   - onError: A closure that receives each error that the workers recover from.
+  ///   - onError: A closure that receives each error that the workers recover from. The client's
+  ///     event hook receives them too.
   /// - Throws: `CancellationError` when the task is cancelled, or a `RoostError` that retrying
-  ///   can't fix, such as `closed` or `permissionDenied`.
+  ///   can't fix, such as `closed`, or `permissionDenied` for the queue's own keys.
   public func run(
     workers: Int,
     drainTimeout: Duration = .zero,
@@ -191,17 +192,22 @@ public struct WorkQueue<Job: Storable>: Sendable {
     _ work: @Sendable (Delivery) async throws -> Void,
     onError: @Sendable (Failure) async -> Void
   ) async throws {
+    func report(_ failure: Failure) async {
+      let error = failure.error as? RoostError ?? RoostError(.jobFailed, "\(failure.error)")
+      store.space.cluster.report(error, during: "job delivery")
+      await onError(failure)
+    }
     var backoff = Duration.milliseconds(100)
     while true {
       try Task.checkCancellation()
       do {
         switch try await process(claim(), drainTimeout: drainTimeout, work) {
         case .finished, .stopped: break
-        case .failed(let failure), .skipped(let failure): await onError(failure)
+        case .failed(let failure), .skipped(let failure): await report(failure)
         }
         backoff = .milliseconds(100)
       } catch let error as RoostError where error.isTransient {
-        await onError(Failure(error: error, job: nil, attempt: 0, isDeadLetter: false))
+        await report(Failure(error: error, job: nil, attempt: 0, isDeadLetter: false))
         try await store.space.cluster.clock.sleep(for: backoff)
         backoff = min(backoff * 2, .seconds(2))
       }

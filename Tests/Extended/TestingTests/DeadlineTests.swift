@@ -21,6 +21,26 @@ import Testing
     }
   }
 
+  @Test func poolWithoutErrorHandlerReportsFailedJobs() async throws {
+    struct Bounce: Error {}
+    try await withFastCluster { test in
+      let failures = Recording<String>()
+      let client = try test.client(.recordingFailures(in: failures))
+      let jobs = WorkQueue<Int>("jobs", in: client)
+      try await jobs.add(1)
+      let pool = Task {
+        try await jobs.run(workers: 1) { delivery in
+          if delivery.attempt == 1 { throw Bounce() }
+          if delivery.attempt == 2 { try await client.put("", 1) }
+        }
+      }
+      try await jobs.waitUntilEmpty()
+      pool.cancel()
+      _ = await pool.result
+      #expect(failures.elements == ["job delivery jobFailed", "job delivery invalid"])
+    }
+  }
+
   @Test func conflictingTransactionTimesOut() async throws {
     try await withFastCluster { test in
       let start = test.clock.now
