@@ -147,12 +147,12 @@ import Testing
     let cluster: ClusterClient
     var shop: Replicated<Shop> { Replicated(on: cluster) }
     var shipments: WorkQueue<Int> { WorkQueue("shipments", in: cluster) }
-    var timers: WorkQueue<Shop.Command> { WorkQueue("timers", in: cluster) }
+    var timers: WorkQueue<Int> { WorkQueue("timers", in: cluster) }
 
     func order(_ id: Int, to address: String) async throws {
       try await shop.apply(.reserve(id)) { transaction in
         transaction.put("orders" / id, address)
-        transaction.enqueue(.expire(id), in: timers, after: .seconds(900))
+        transaction.enqueue(id, in: timers, after: .seconds(900))
       }
     }
 
@@ -164,12 +164,16 @@ import Testing
       try await shipments.run(workers: 8) { delivery in
         try await send(delivery.job)  // A crash can repeat this, but not the command below.
         try await delivery.complete { try $0.apply(.ship(delivery.job), to: shop) }
+      } onError: { failure in
+        print("cannot ship an order:", failure.error)
       }
     }
 
     func runTimers() async throws {
       try await timers.run(workers: 1) { delivery in
-        try await delivery.complete { try $0.apply(delivery.job, to: shop) }
+        try await delivery.complete { try $0.apply(.expire(delivery.job), to: shop) }
+      } onError: { failure in
+        print("cannot expire an order:", failure.error)
       }
     }
   }
