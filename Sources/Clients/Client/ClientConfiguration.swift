@@ -78,20 +78,22 @@ public struct ClientConfiguration: Sendable {
 /// time.
 public struct ClientTLS: Sendable, Equatable {
   /// The path of the CA bundle used to verify server certificates.
-  public var authority: String
+  package var authority: String
   /// The path of the client certificate for mutual TLS.
   ///
   /// The certificate's common name identifies the user.
-  public var certificate: String?
+  package var certificate: String?
   /// The path of the client's private key, which must not be world-readable.
-  public var key: String?
+  package var key: String?
 
   /// Creates a TLS configuration.
   ///
   /// - Parameters:
   ///   - authority: The path of the CA bundle.
-  ///   - certificate: The path of the client certificate. Requires `key`.
-  ///   - key: The path of the private key. Requires `certificate`.
+  ///   - certificate: The path of the client certificate, whose common name identifies the user.
+  ///     Requires `key`.
+  ///   - key: The path of the private key, which must not be world-readable. Requires
+  ///     `certificate`.
   public init(authority: String, certificate: String? = nil, key: String? = nil) {
     self.authority = authority
     self.certificate = certificate

@@ -8,14 +8,14 @@ public struct NodeTLS: Sendable, Equatable {
   ///
   /// The certificate must be valid for the node's member address and allow both server and client
   /// authentication.
-  public var certificate: String
+  package var certificate: String
   /// The path of the certificate's private key, which must not be world-readable.
-  public var key: String
+  package var key: String
   /// The path of the CA certificates used to verify clients.
   ///
   /// They are also used to verify members, unless ``memberAuthority`` is set.
-  public var authority: String
-  /// The path of the CA certificates used to verify members, or `nil` to use ``authority``.
+  package var authority: String
+  /// The path of the CA certificates used to verify members, or `nil` to use those for clients.
   public var memberAuthority: String?
   /// Whether clients must present a certificate.
   ///
@@ -28,8 +28,9 @@ public struct NodeTLS: Sendable, Equatable {
   /// Creates TLS settings from the three required files.
   ///
   /// - Parameters:
-  ///   - certificate: The path of the node's certificate chain.
-  ///   - key: The path of the private key.
+  ///   - certificate: The path of the node's certificate chain. It must be valid for the node's
+  ///     member address, and allow both server and client authentication.
+  ///   - key: The path of the private key, which must not be world-readable.
   ///   - authority: The path of the trusted CA certificates.
   public init(certificate: String, key: String, authority: String) {
     self.certificate = certificate
