@@ -126,7 +126,8 @@ extension Grammar {
       | <:MSET|MSETNX><*: <key> <value>> | GETEX <key><?: <:PERSIST|<expiry>>>
       | <:SETEX|PSETEX> <key> <int> <value> | <:INCRBY|DECRBY> <key> <int>
       | <:<:GETRANGE|SUBSTR> <key> <int> <int>|SETRANGE <key> <:<int>|<size>> <value>>
-      | INCRBYFLOAT <key> <float>
+      | INCRBYFLOAT <key> <float> | SET <key> <value> <:IFEQ|IFNE> <value><?: <expiry>>
+      | DELEX <key><?: <:IFEQ|IFNE> <value>> | DELIFEQ <key> <value>
     expiry = <:EX|PX|EXAT|PXAT> <int>
     float = <int> | <int>.<*:9> | <int>e<int> | <:inf|nan|-0|1e308|.5>
     hash = <:HSET|HMSET> <hashKey><*: <key> <value>> | HSETNX <hashKey> <key> <value>

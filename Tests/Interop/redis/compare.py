@@ -16,7 +16,7 @@ from typing import NamedTuple
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
 
-from differential import differences
+from differential import conditions, differences
 from differential.comparison import Comparison
 from differential.races import run_races
 from differential.workload import DATABASES, Round
@@ -50,6 +50,8 @@ def parse_options():
         "--bin", type=Path, default=BIN, help="directory that contains kvd and kvctl"
     )
     parser.add_argument("--redis", default="redis-server", help="path of the Redis server")
+    parser.add_argument("--new-redis", help="path of Redis 8.8, for DELEX and IFEQ")
+    parser.add_argument("--valkey", help="path of Valkey 9, for DELIFEQ")
     return parser.parse_args()
 
 
@@ -108,6 +110,17 @@ def main():
     comparison = Comparison()
     with start_servers(options) as servers:
         run_rounds(comparison, servers, options)
+        newer = {
+            "DELEX": (options.new_redis, conditions.REDIS),
+            "DELIFEQ": (options.valkey, conditions.VALKEY),
+        }
+        for name, (program, commands) in newer.items():
+            if not program:
+                print(f"not comparing {name}, which needs a newer server")
+                servers.supported_commands.remove(name)
+                continue
+            with RedisServer(program=program) as server:
+                conditions.run_conditions(comparison, servers, server.port, commands)
     tolerated = ", ".join(f"{name} {count}" for name, count in sorted(comparison.tolerated.items()))
     print(f"documented differences: {tolerated or 'none'}")
     if comparison.mismatches:

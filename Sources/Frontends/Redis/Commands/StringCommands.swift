@@ -10,8 +10,12 @@ enum StringCommands {
     "MSET": CommandSpec(-3, setMany), "MSETNX": CommandSpec(-3, setManyIfAbsent),
     "APPEND": CommandSpec(3, append), "STRLEN": .readOnly(2, length),
     "GETRANGE": .readOnly(4, getRange), "SUBSTR": .readOnly(4, getRange),
-    "SETRANGE": CommandSpec(4, setRange),
+    "SETRANGE": CommandSpec(4, setRange), "DELEX": CommandSpec(-2, deleteConditionally),
+    "DELIFEQ": CommandSpec(3, deleteIfEqual),
   ]
+
+  private static let unsupportedDigest =
+    "ERR Roost doesn't support digests; use IFEQ or IFNE"
 
   private static func reply(_ text: [UInt8]?) -> RedisReply { text.map { .bulk($0) } ?? .null }
 
@@ -27,6 +31,8 @@ enum StringCommands {
   /// The options of SET or GETEX, which may be repeated but must not conflict.
   private struct SetOptions {
     var mustExist: Bool?
+    /// IFEQ or IFNE, and the index of the value to compare with.
+    var comparison: (option: String, index: Int)?
     var returnsPreviousValue = false
     /// The option that determines the TTL, and the index of its argument if it has one.
     var expiration: (option: String, index: Int?)?
@@ -40,6 +46,13 @@ enum StringCommands {
         switch option {
         case "NX" where isSet && mustExist != true: mustExist = false
         case "XX" where isSet && mustExist != false: mustExist = true
+        case "IFDEQ" where isSet, "IFDNE" where isSet: throw .failure(unsupportedDigest)
+        case "IFEQ", "IFNE":
+          // As in Redis 8.8, NX and XX may follow a comparison, but not precede it.
+          guard isSet, mustExist == nil, comparison == nil || comparison?.option == option,
+            let argument = indices.popFirst()
+          else { throw .failure(.syntax) }
+          comparison = (option, argument)
         case "GET" where isSet: returnsPreviousValue = true
         case "KEEPTTL" where isSet && canSetExpiration, "PERSIST" where !isSet && canSetExpiration:
           expiration = (option, nil)
@@ -71,6 +84,11 @@ enum StringCommands {
     let key = try turn.key(command[1])
     let previous = options.returnsPreviousValue ? try turn.string(at: key) : nil
     if let mustExist = options.mustExist, try turn.transaction.exists(key) != mustExist {
+      return reply(previous)
+    }
+    if let (option, index) = options.comparison,
+      try isEqual(turn.string(at: key), command[index], &turn) != (option == "IFEQ")
+    {
       return reply(previous)
     }
     if let lifetime {
@@ -138,6 +156,51 @@ enum StringCommands {
       _ = try turn.transaction.remove([key])
     }
     return reply(text)
+  }
+
+  // MARK: Conditional deletion
+
+  private static func isEqual(
+    _ text: [UInt8]?,
+    _ expected: [UInt8],
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> Bool {
+    try turn.meter.charge(bytes: expected.count)
+    return text == expected
+  }
+
+  @Sendable private static func deleteConditionally(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    guard command.count == 2 || command.count == 4 else {
+      throw .failure(.wrongNumberOfArguments(command.name))
+    }
+    let key = try turn.key(command[1])
+    guard let value = try turn.value(at: key) else { return .integer(0) }
+    if command.count == 4 {
+      guard case .string(let text) = value else {
+        throw .failure("ERR Key should be of string type if conditions are specified")
+      }
+      switch command.keyword(2) {
+      case "IFEQ": guard try isEqual(text, command[3], &turn) else { return .integer(0) }
+      case "IFNE": guard try !isEqual(text, command[3], &turn) else { return .integer(0) }
+      case "IFDEQ", "IFDNE": throw .failure(unsupportedDigest)
+      default: throw .failure("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
+      }
+    }
+    _ = try turn.transaction.remove([key])
+    return .integer(1)
+  }
+
+  @Sendable private static func deleteIfEqual(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    let key = try turn.key(command[1])
+    guard try isEqual(turn.string(at: key), command[2], &turn) else { return .integer(0) }
+    _ = try turn.transaction.remove([key])
+    return .integer(1)
   }
 
   // MARK: Multi-key commands
