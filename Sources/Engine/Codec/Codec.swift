@@ -57,6 +57,8 @@ package struct CodecContext: Sendable {
   package var wallTime: Int64 = 0
   /// The address at which the current codec receives a ``CodecMessage``.
   package var address: UInt64 = 0
+  /// The IP address of the current codec's client, or `nil` if it has none.
+  package var clientHost: String?
   /// The first keys under ``Frontend/mirroredPrefix`` in this node's state, without their values.
   package var mirroredKeys: [KeyValue] = []
   package var shared = SharedCodecState()

@@ -105,6 +105,7 @@ package struct RedisCodec: ConnectionCodec {
     if session.id == 0 {
       var random = OpaqueRandom(&context.random)
       session.id = Int64(random.next() >> 16) + 1
+      session.host = context.clientHost
     }
     var offset = 0
     do throws(RedisError) {

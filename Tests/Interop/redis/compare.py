@@ -73,6 +73,7 @@ def start_servers(options):
     ):
         leader = nodes.leader()
         names = Connection(nodes.ports[leader]).call("COMMAND", "LIST")
+        assert b" addr=127.0.0.1:" in Connection(nodes.ports[leader]).call("CLIENT", "LIST")
         supported = {name.value.decode().upper() for name in names}
         login = enable_auth(nodes, Connection(redis.port)) if options.auth else None
         yield Servers(redis.port, nodes.ports[leader - 1], nodes.ports[leader], login, supported)

@@ -52,6 +52,7 @@ extension Server {
     context.isEncrypted = connections[id].isEncrypted
     context.gate.needsAdmission = connections[id].admission.credential == nil
     context.address = id.token
+    context.clientHost = connections[id].address
     refreshMirroredKeys()
     // A small budget keeps an unauthenticated client from filling its outbox in one call.
     let limit =

@@ -114,7 +114,7 @@ enum ConnectionCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     turn.endedWatches += turn.session.subscriptions.channels.keys
-    turn.session = RedisSession(id: turn.session.id)
+    turn.session = RedisSession(id: turn.session.id, host: turn.session.host)
     return .status("RESET")
   }
 
@@ -148,9 +148,11 @@ enum ConnectionCommands {
       return .ok
     case "INFO", "LIST":
       let name = String(decoding: turn.session.name, as: UTF8.self)
+      // The server doesn't keep a client's port. Redis also reports an unknown address as "?:0".
+      let host = turn.session.host.map { $0.contains(":") ? "[\($0)]" : $0 } ?? "?"
       return .text(
         """
-        id=\(turn.session.id) name=\(name) db=\(turn.session.database) \
+        id=\(turn.session.id) addr=\(host):0 name=\(name) db=\(turn.session.database) \
         resp=\(turn.session.version)\n
         """
       )

@@ -21,6 +21,8 @@ struct RedisSession: Sendable {
 
   /// The connection ID reported by CLIENT ID.
   var id: Int64 = 0
+  /// The client's IP address, or `nil` if it has none.
+  var host: String?
   /// The RESP version, either 2 or 3.
   var version = 2
   var database = 0
@@ -43,7 +45,10 @@ struct RedisSession: Sendable {
   /// Whether the connection closes after the current command, as it does after QUIT.
   var hasQuit = false
 
-  init(id: Int64) { self.id = id }
+  init(id: Int64, host: String? = nil) {
+    self.id = id
+    self.host = host
+  }
 
   /// Whether the client is limited to the commands that are allowed while subscribed.
   ///
