@@ -171,6 +171,12 @@ package final class ChildProcess: Sendable {
     RoostLibc.kill(isGroupLeader ? -id : id, signalNumber)
   }
 
+  /// Sends a signal to the child, but not to its descendants.
+  package func signalOnlyChild(_ signalNumber: Int32) {
+    // Once the child has been reaped, another process may get its ID.
+    if !hasRunningOrphans, exitCode == nil { RoostLibc.kill(id, signalNumber) }
+  }
+
   /// Sends SIGTERM or another signal, followed by SIGCONT in case the child is stopped.
   package func terminate(with signalNumber: Int32? = nil) {
     signal(signalNumber ?? SIGTERM)

@@ -20,11 +20,16 @@ package struct NumberPipe: ~Copyable, Sendable {
   /// The read end, to pass to a child process.
   package var readingDescriptor: Int32 { readEnd.rawValue }
 
+  var writingDescriptor: Int32 { writeEnd.rawValue }
+
   /// Sends an integer, or drops it if the pipe is full.
-  package func send(_ number: UInt64) {
+  package func send(_ number: UInt64) { Self.send(number, to: writingDescriptor) }
+
+  /// Sends an integer in a way that is safe in a signal handler.
+  static func send(_ number: UInt64, to descriptor: Int32) {
     var number = number
     // SAFETY: `number` is 8 bytes long. Pipe writes of up to `PIPE_BUF` bytes are atomic.
-    _ = unsafe write(writeEnd.rawValue, &number, 8)
+    _ = unsafe write(descriptor, &number, 8)
   }
 }
 

@@ -30,9 +30,21 @@ package enum Signals {
   /// Ignores SIGHUP until `hangUps()` is called.
   package static func ignoreHangUps() { signal(SIGHUP, SIG_IGN) }
 
-  /// Ignores SIGINT, SIGTERM, and SIGHUP, leaving them to other processes in the group.
-  package static func ignoreTerminationSignals() {
-    for signalNumber in [SIGINT, SIGTERM, SIGHUP] { signal(signalNumber, SIG_IGN) }
+  /// Discards the signals that a parent relays, without making a child ignore them.
+  package static func discardRelayedSignals() {
+    for signalNumber in [SIGINT, SIGTERM, SIGHUP, SIGUSR1, SIGUSR2, SIGQUIT] {
+      signal(signalNumber) { _ in }
+    }
+  }
+
+  /// Ends ``waitForTermination()`` on behalf of another signal, unless one has already arrived.
+  static func requestTermination(_ signalNumber: Int32) {
+    _ = receivedSignal.compareExchange(
+      expected: 0,
+      desired: signalNumber,
+      ordering: .sequentiallyConsistent
+    )
+    roost_event_raise(terminationEvent.load(ordering: .sequentiallyConsistent))
   }
 
   /// Installs the SIGTERM and SIGINT handlers for ``waitForTermination()``.
@@ -44,10 +56,11 @@ package enum Signals {
     terminationEvent.store(descriptor, ordering: .sequentiallyConsistent)
     for signalNumber in [SIGTERM, SIGINT] {
       signal(signalNumber) { signalNumber in
-        guard Signals.receivedSignal.exchange(signalNumber, ordering: .sequentiallyConsistent) == 0
-        else {
-          _exit(128 + signalNumber)
-        }
+        let previous = Signals.receivedSignal.exchange(
+          signalNumber,
+          ordering: .sequentiallyConsistent
+        )
+        guard previous == 0 || previous == SIGHUP else { _exit(128 + signalNumber) }
         roost_event_raise(Signals.terminationEvent.load(ordering: .sequentiallyConsistent))
       }
     }

@@ -26,6 +26,7 @@ enum KeyCommands {
           kvctl put services/web/host1 10.0.0.1:80 -- ./web-server
 
         COMMAND must stay in the foreground: processes that it leaves are stopped.
+        \(Watchdog.signalHelp)
         """,
       options: WriteFlags.commonOptions + WriteFlags.expirationOptions,
       .remote(put)

@@ -25,6 +25,8 @@ enum WatchCommand {
       A failed COMMAND runs again at the next change, or after a delay that doubles
       from 1s to 1m. Exits with 126 if the first run can't be started. With --limit,
       stops after N runs and returns the last exit code.
+
+      \(Watchdog.signalHelp)
       """,
     options: [
       .prefix,
@@ -44,6 +46,7 @@ enum WatchCommand {
       // If standard input is closed, this keeps the client from getting its descriptor.
       try ChildProcess.setInput([])
       return try await withCancellationOnSignal {
+        try SignalRelay.start()
         do {
           return try await follow(keys, passesValue: !isPrefix, command, limit: limit, target)
         } catch is CancellationError {

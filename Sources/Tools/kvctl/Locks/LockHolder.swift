@@ -30,6 +30,8 @@ actor LockHolder {
       of the TTL remains, and SIGKILL before anyone else can acquire the lock. A
       watchdog process enforces this even if kvctl is suspended or killed.
 
+      \(Watchdog.signalHelp)
+
       Exits with COMMAND's exit code, 128 plus the signal that killed it, or:
         120  the lock was lost and COMMAND was stopped
         121  the lock is busy; COMMAND was not started
@@ -54,7 +56,7 @@ actor LockHolder {
   private let target: Target
   private let cluster: ClusterClient
   private let gracePeriod: Duration
-  private let pipe: NumberPipe
+  private nonisolated let pipe: NumberPipe
   private var acquireTask: Task<Grant?, any Error>?
   /// The task that waits for the rest of the minimum hold time.
   private var holdTask: Task<Void, any Error>?
@@ -90,6 +92,7 @@ actor LockHolder {
     }
     do {
       try Signals.installHandlers()
+      try SignalRelay.start()
       let holder = try LockHolder(sessionTarget, gracePeriod: ttl / 10)
       return Report(exitCode: try await holder.hold(locks, timeout, command, atLeast: minHold))
     } catch let error as RoostError where error.code == .deadlock {
@@ -126,7 +129,10 @@ actor LockHolder {
     _ command: [[UInt8]],
     atLeast minHold: Duration
   ) async throws -> Int32 {
-    let signalTask = Task { handleSignal(named: await Signals.waitForTermination()) }
+    let signalTask = Task {
+      _ = await Signals.waitForTermination()
+      handleTermination()
+    }
     defer { signalTask.cancel() }
     let waiter = LockWaitReporter(cluster: cluster, names: locks.map(\.name))
     let acquireTask = Task { try await waiter.acquire(locks, timeout) }
@@ -145,12 +151,11 @@ actor LockHolder {
     return try result.get()
   }
 
-  private func handleSignal(named name: String) {
-    let signalNumber: Int32 = name == "SIGINT" ? 2 : 15
-    stopSignal = signalNumber
+  private func handleTermination() {
+    stopSignal = Signals.termination
     acquireTask?.cancel()
     holdTask?.cancel()
-    pipe.send(UInt64(signalNumber))
+    pipe.send(.termination)
   }
 
   private func run(
@@ -186,6 +191,8 @@ actor LockHolder {
       timing: (deadline, gracePeriod),
       reading: pipe
     )
+    SignalRelay.setReceiver { self.pipe.send(.relay(signal: $0)) }
+    defer { SignalRelay.setReceiver(nil) }
     let deadlineTask = Task { await sendDeadlines(grant, from: deadline) }
     let lossTask = Task { await reportLoss(of: grant) }
     let code = await process.waitForExit()
@@ -200,7 +207,7 @@ actor LockHolder {
     while !Task.isCancelled {
       if let deadline = await cluster.validityDeadline(grant), deadline > lastDeadline {
         lastDeadline = deadline
-        pipe.send(deadline)
+        pipe.send(.deadline(deadline))
       }
       try? await Task.sleep(for: gracePeriod / 2)
     }
@@ -209,7 +216,7 @@ actor LockHolder {
   private func reportLoss(of grant: Grant) async {
     guard let loss = await cluster.loss(of: grant) else { return }
     // Printing can block, so the watchdog comes first.
-    pipe.send(0)
+    pipe.send(.lockLost)
     Diagnostic.lockLost("the lock was lost: \(loss)").print()
   }
 }

@@ -17,6 +17,7 @@ struct Registration {
     let cluster = try ClusterClient(target.configuration)
     let lease = try await cluster.leases.grant(for: ttl).id
     return try await withCancellationOnSignal {
+      try SignalRelay.start()
       var options = flags.options
       options.expiration = .lease(lease)
       var renewal: Task<LeaseID, Never>?

@@ -6,14 +6,8 @@ import RoostPlatform
 /// If a lock can't be renewed, the watchdog terminates the command before the lock expires.
 ///
 /// The watchdog is a separate process, so it keeps working if kvctl is suspended or killed. It
-/// receives integers from kvctl through a pipe:
-///
-/// - 0 means that the lock was lost.
-/// - 1 through 63 is a signal to forward to the command.
-/// - Any other value is the monotonic time, in nanoseconds, until which the lock is guaranteed to
-///   be held.
-///
-/// EOF means that kvctl has exited, so the command must stop.
+/// receives each ``WatchdogMessage`` through a pipe. EOF means that kvctl has exited, so the
+/// command must stop.
 struct Watchdog {
   /// The purpose of a command, which determines what happens to descendants that outlive it.
   enum Role: String {
@@ -25,6 +19,12 @@ struct Watchdog {
     case handler
   }
 
+  static let signalHelp = """
+    SIGHUP, SIGUSR1, SIGUSR2, and SIGQUIT are passed on to COMMAND, and don't stop
+    kvctl. Closing the terminal stops both, except under nohup, which also makes
+    COMMAND ignore SIGHUP by default.
+    """
+
   /// The time in which a command that holds no lock must stop.
   static let defaultGracePeriod = Duration.seconds(5)
   /// The internal flag that starts kvctl as a watchdog.
@@ -35,6 +35,8 @@ struct Watchdog {
   private let command: ChildProcess
   private let role: Role
   private let gracePeriod: UInt64
+  /// Whether the command is in the foreground, where a hangup may signal it instead of kvctl.
+  private let needsTerminal: Bool
   private var deadline: UInt64
   private var isStopping = false
   private var didForwardSignal = false
@@ -54,6 +56,7 @@ struct Watchdog {
   ) throws -> ChildProcess {
     let settings = [
       Output.format.rawValue, "\(timing.deadline)", "\(timing.grace.milliseconds)", role.rawValue,
+      "\(SignalRelay.survivesHangUp)",
     ]
     return try ChildProcess(
       [Process.executablePath, flag] + settings.map { Array($0.utf8) } + command,
@@ -74,19 +77,22 @@ struct Watchdog {
   ) async throws -> Int32 {
     let pipe = try NumberPipe()
     let process = try start(command, as: role, environment, timing: (.max, grace), reading: pipe)
+    SignalRelay.setReceiver { pipe.send(.relay(signal: $0)) }
+    defer { SignalRelay.setReceiver(nil) }
     return await withTaskCancellationHandler {
       await process.waitForExit()
     } onCancel: {
-      pipe.send(UInt64(Signals.termination ?? 15))
+      pipe.send(.termination)
     }
   }
 
   /// Runs the watchdog and returns its exit code.
   ///
   /// The arguments are the output format, the lock's validity deadline, the grace period in
-  /// milliseconds, the role, and the command.
+  /// milliseconds, the role, whether the command ignores SIGHUP, and the command.
   static func main(_ arguments: [[UInt8]]) -> Int32 {
-    guard arguments.count > 4,
+    guard arguments.count > 5,
+      let survivesHangUp = Bool(String(decoding: arguments[4], as: UTF8.self)),
       let role = Role(rawValue: String(decoding: arguments[3], as: UTF8.self)),
       let format = Format(rawValue: String(decoding: arguments[0], as: UTF8.self)),
       var deadline = parseInteger(arguments[1]), let graceMilliseconds = parseInteger(arguments[2])
@@ -95,18 +101,19 @@ struct Watchdog {
       return ExitCode.usage
     }
     Output.format = format
-    Signals.ignoreTerminationSignals()
+    Signals.discardRelayedSignals()
+    if survivesHangUp { Signals.ignoreHangUps() }
     NumberPipeReader.setCloseOnExec(ChildProcess.passedDescriptor)
     // Both kvctl and the watchdog may have been suspended since the lock was granted. Read all
     // pending messages to learn whether the lock is still held before starting the command.
-    while Readable.wait(for: [ChildProcess.passedDescriptor], until: 0)[0] {
-      guard let message = NumberPipeReader.receive(from: ChildProcess.passedDescriptor) else {
-        deadline = 0
-        break
+    while deadline > 0, Readable.wait(for: [ChildProcess.passedDescriptor], until: 0)[0] {
+      switch WatchdogMessage.receive() {
+      case .lockLost, .hangUp, nil: deadline = 0
+      case .terminate(let signal): return 128 + signal
+      // A command that has yet to start has nothing to reload.
+      case .relay: break
+      case .deadline(let time): deadline = max(deadline, time)
       }
-      if (1..<64).contains(message) { return 128 + Int32(message) }
-      deadline = message == 0 ? 0 : max(deadline, message)
-      if message == 0 { break }
     }
     do throws(SystemError) {
       guard SystemClock.monotonicNanoseconds() + graceMilliseconds * 1_000_000 < deadline else {
@@ -115,7 +122,7 @@ struct Watchdog {
         return ExitCode.lockLost
       }
       let command = try ChildProcess(
-        Array(arguments[4...]),
+        Array(arguments[5...]),
         inOwnGroup: true,
         awaitingOrphans: role != .handler
       )
@@ -125,6 +132,7 @@ struct Watchdog {
         command: command,
         role: role,
         gracePeriod: graceMilliseconds * 1_000_000,
+        needsTerminal: terminalOwner != nil && !survivesHangUp && SignalRelay.hasTerminal,
         deadline: deadline
       )
       return watchdog.supervise()
@@ -161,6 +169,7 @@ struct Watchdog {
         return isStopping && role == .lockHolder ? ExitCode.lockLost : code
       }
       if isPipeOpen, ready[1] { handlePipeMessage() }
+      if needsTerminal, !SignalRelay.hasTerminal { stopBeforeExpiry() }
       let now = SystemClock.monotonicNanoseconds()
       handleOrphans(now)
       if now >= deadline - min(gracePeriod / 4, deadline) {
@@ -198,21 +207,26 @@ struct Watchdog {
   }
 
   private mutating func handlePipeMessage() {
-    switch NumberPipeReader.receive(from: ChildProcess.passedDescriptor) {
-    case 0?:
-      // Another client may already hold the lock.
-      stopWithinGracePeriod()
-    case let signal? where signal < 64:
+    switch WatchdogMessage.receive() {
+    // Another client may already hold the lock.
+    case .lockLost: stopWithinGracePeriod()
+    case .hangUp: stopBeforeExpiry()
+    case .terminate(let signal):
       didForwardSignal = true
-      command.terminate(with: Int32(signal))
-    case let newDeadline?:
+      command.terminate(with: signal)
+    case .relay(let signal): command.signalOnlyChild(signal)
+    case .deadline(let newDeadline):
       // Ignore renewals after a loss, because the command has already been sent SIGTERM.
       if !isStopping { deadline = max(deadline, newDeadline) }
     case nil:
       isPipeOpen = false
-      guard role == .lockHolder else { return stopWithinGracePeriod() }
-      stop()
+      stopBeforeExpiry()
     }
+  }
+
+  /// Stops the command, which may use the rest of its lock's TTL to clean up.
+  private mutating func stopBeforeExpiry() {
+    if role == .lockHolder { stop() } else { stopWithinGracePeriod() }
   }
 
   private mutating func stopWithinGracePeriod() {
