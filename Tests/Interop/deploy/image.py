@@ -149,7 +149,7 @@ def check_development_node(bin_dir):
     assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0
     run("ip", "link", "set", "lo", "up")
     page = (ROOT / "Docs/operations/CONTAINERS.md").read_text()
-    [command] = re.findall(r"^docker run (.*)", page, re.M)
+    [command] = re.findall(r"^docker run (.*)", page.replace("\\\n", ""), re.M)
     arguments = shlex.split(command)
     start_node("documented", arguments)
     assert run("podman", "exec", "documented", "id", "-u").stdout.strip() == "7401"

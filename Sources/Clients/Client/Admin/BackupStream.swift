@@ -108,7 +108,7 @@ extension Admin {
       throw RoostError(Failure(.notMember))
     }
     // No member reported its status. Send a regular query to surface the underlying error.
-    _ = try await cluster.send(.query(.linearizable, .status))
+    _ = try await cluster.send(.query(request == .begin ? .linearizable : .serializable, .status))
     throw RoostError(.unreachable, "no member is available to serve a backup; retry later")
   }
 }

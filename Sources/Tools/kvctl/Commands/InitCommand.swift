@@ -124,7 +124,12 @@ private struct ClusterCreation {
         let reachable = nodes.map(\.0).joined(separator: ",")
         try await pause(
           because: "cannot reach \(report.address): \(report.failure ?? "")",
-          hint: nodes.isEmpty ? nil : "if the other hosts are gone, pass --endpoints \(reachable)"
+          hint: nodes.isEmpty
+            ? nil
+            : """
+            start kvd there; every node in the 'peers' setting must be running. If that host \
+            isn't among the peers and is gone, pass --endpoints \(reachable)
+            """
         )
         continue
       }
