@@ -39,6 +39,8 @@ struct LockAcquireExchange: HTTPExchange {
   private let mode: Acquire.Mode
   private let label: [UInt8]
   private let hasIdempotencyKey: Bool
+  private let isPoll: Bool
+  private var pollDeadline = Instant.distantFuture
   private var session: SessionID?
   private var deadline = Instant.distantFuture
   private var keyRefreshDeadline = Instant.distantFuture
@@ -53,6 +55,10 @@ struct LockAcquireExchange: HTTPExchange {
     let userAgent = Array((call.head.userAgent ?? "").utf8.prefix(CommandLimits.labelByteCount))
     label = try call.target.takeKey("label", limit: CommandLimits.labelByteCount) ?? userAgent
     hasIdempotencyKey = call.head.idempotencyKey != nil
+    isPoll = try call.target.takeFlag("poll")
+    guard hasIdempotencyKey || !isPoll else {
+      throw HTTPError(.badRequest, "'poll' requires an Idempotency-Key")
+    }
     guard waitMilliseconds <= 3_600_000 else {
       throw HTTPError(.badRequest, "'wait' must not exceed 1h")
     }
@@ -81,6 +87,11 @@ struct LockAcquireExchange: HTTPExchange {
   /// Each renewal also resends the acquire request, in case the grant event was lost.
   private var renewalInterval: Duration { .milliseconds(min(max(ttl / 3, 50), 2000)) }
 
+  /// The time after which a request with `poll` gets a response instead of its next renewal.
+  ///
+  /// A client that misses the response still has time to retry before its session expires.
+  private var pollTimeout: Duration { .milliseconds(min(ttl / 4, 5000)) }
+
   func mustLeave(_ state: ServiceState) -> Bool {
     switch state {
     // Without a leader, the next renewal fails the request.
@@ -90,6 +101,7 @@ struct LockAcquireExchange: HTTPExchange {
   }
 
   mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
+    if isPoll { pollDeadline = turn.context.now.advanced(by: pollTimeout) }
     try openSession(step: .open, &turn)
   }
 
@@ -160,6 +172,13 @@ struct LockAcquireExchange: HTTPExchange {
         sharing: .timedOut,
         "request timed out; the lock may still be acquired",
         hint: "if acquired, the lock is released when its TTL expires"
+      )
+    }
+    guard turn.context.now < pollDeadline else {
+      throw HTTPError(
+        .stillWaiting,
+        "the lock is still busy",
+        hint: "repeat the request to keep its place"
       )
     }
     let identity = RequestIdentity.session(session, .zero, firstIncomplete: .zero)

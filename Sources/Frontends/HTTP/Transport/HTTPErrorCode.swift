@@ -13,6 +13,7 @@ package enum HTTPErrorCode: String, CaseIterable, Sendable {
   case methodNotAllowed
   case requestTimeout
   case lockHeldByNativeClient
+  case stillWaiting
   case expectationFailed
   case idempotencyKeyExpired
   case idempotencyKeyInFuture
@@ -36,6 +37,7 @@ package enum HTTPErrorCode: String, CaseIterable, Sendable {
     case .methodNotAllowed: (.methodNotAllowed, "the endpoint doesn't support this method")
     case .requestTimeout: (.requestTimeout, "the client took too long to send the request")
     case .lockHeldByNativeClient: (.conflict, "the lock wasn't acquired over HTTP")
+    case .stillWaiting: (.conflict, "a lock request with `poll` is still queued; send it again")
     case .expectationFailed: (.expectationFailed, "unsupported `Expect` header")
     case .idempotencyKeyExpired: (.unprocessableContent, "the UUIDv7 is too old to retry safely")
     case .idempotencyKeyInFuture: (.unprocessableContent, "the UUIDv7 is ahead of the node's clock")
@@ -49,5 +51,7 @@ package enum HTTPErrorCode: String, CaseIterable, Sendable {
 
   /// Whether a write that failed with this code, or an earlier attempt at it, may have had an
   /// effect.
-  package var isOutcomeUnknown: Bool { self == .internalError || self == .idempotencyKeyExpired }
+  package var isOutcomeUnknown: Bool {
+    [.internalError, .idempotencyKeyExpired, .stillWaiting].contains(self)
+  }
 }
