@@ -11,6 +11,7 @@ import ssl
 import subprocess
 import threading
 import uuid
+from datetime import timedelta
 from unittest import mock
 
 import roost
@@ -63,6 +64,35 @@ def check_list_and_watch(client):
     assert client.transaction(then=[Op.delete_prefix("app/list/")]).results[0].deleted_count == 1000
 
 
+def check_idioms(client):
+    minutes = timedelta(minutes=10)
+    holder, rival = (client.lock("app/idiom", ttl=minutes, wait=timedelta()) for _ in range(2))
+    assert holder.acquire() is True
+    assert rival.acquire(blocking=False) is False
+    assert rival.acquire(timeout=timedelta(seconds=0.1)) is False
+    expect_error(roost.LockBusy, rival.acquire)
+    assert not client.list("app/idiom")
+    fence = (holder.name, str(holder.fence))
+    client.put("app/idiom", "1", ttl=minutes, lock=fence)
+    step = client.transaction(then=[Op.list("app/idiom")], lock=fence).results[0]
+    for keys in (listing := client.list("app/idiom"), listing.entries, step.entries):
+        assert list(keys) == [b"app/idiom"] and keys.get("app/idiom").value == b"1"
+    holder.release()
+    expect_error(RuntimeError, holder.acquire)
+    expect_error("fenced", lambda: client.delete("app/idiom", lock=fence))
+    expect_error("fenced", lambda: client.increment("app/idiom", lock=fence))
+    assert rival.acquire(blocking=False)
+    rival.release()
+
+
+def check_long_cursor(client):
+    keys = [b"app/cursor/%04d" % index for index in range(501)]
+    keys[499] += b"\xff" * 8000
+    client.transaction(then=[Op.put(key, "") for key in keys])
+    assert list(client.list("app/cursor/")) == keys
+    client.transaction(then=[Op.delete_prefix("app/cursor/")])
+
+
 def check_leases(client, nodes):
     client.put("app/lease/ttl", "", ttl=0.1)
     client.transaction(then=[Op.put("app/lease/step", "", ttl=0.1)])
@@ -74,7 +104,7 @@ def check_leases(client, nodes):
     wait_until(lambda: not client.list("app/lease/").entries, "the keys to expire")
     expect_error(roost.LeaseLost, lambda: client.put("app/lease/a", "1", lease=lease))
     with client.register("app/instance", "up", ttl=12) as registration:
-        nodes.kvctl("lease", "revoke", str(registration._lease.id))
+        nodes.kvctl("lease", "revoke", registration._lease)
         wait_until(lambda: client.get("app/instance"), "a new registration")
     wait_until(lambda: not client.get("app/instance"), "the registration to end")
 
@@ -468,9 +498,11 @@ def run_recovery():
 def run(fault_count, is_secure):
     with Nodes(is_secure=is_secure) as nodes:
         options = nodes.user_options("write app/", "lock app/") if is_secure else {}
-        with LossyClient(nodes.endpoints, **options, attempt_timeout=1) as client:
+        with LossyClient(nodes.endpoints, **options) as client:
             check_keys(client)
             check_list_and_watch(client)
+            check_idioms(client)
+            check_long_cursor(client)
             check_lock_modes(client, nodes)
             if is_secure:
                 check_leases(client, nodes)

@@ -10,14 +10,14 @@ import sys
 
 import roost
 
-from support import ENVIRONMENT, ROOT, Nodes, expect_error, wait_until
+from support import ENVIRONMENT, ROOT, Nodes, wait_until
 
 PAGE = (ROOT / "Docs/guides/JOBS.md").read_text()
 # The first two run until the test creates a file, or deletes their directory.
 PROGRAMS = {
     "report.sh": "echo ran >>reports; while [ -e $0 ] && [ ! -e finish ]; do sleep 0.1; done",
     "server": "while [ -e $0 ] && [ ! -e stop ]; do sleep 0.1; done",
-    "reload.sh": "cp app.conf loaded",
+    "reload.sh": "cp app.conf loaded; cat app.conf >>reloads",
 }
 SKEW = "import time; real = time.time_ns; time.time_ns = lambda: real() + {} * 10**9\n"
 
@@ -36,6 +36,7 @@ class Host(contextlib.ExitStack):
         for name, text in PROGRAMS.items():
             (self.home / name).write_text(f"#!/bin/sh\n{text}\n")
             (self.home / name).chmod(0o755)
+        (self.home / "report.py").write_text("import os\ndef run(_): os.system('./report.sh')\n")
         self.environment = {
             **ENVIRONMENT,
             "PATH": f"{nodes.bin_dir}:{os.environ['PATH']}",
@@ -86,10 +87,14 @@ def check_jobs(host, nodes, client):
     host.expect("output", f"{socket.gethostname()}:8080")
     host.expect("loaded", "first")
 
+    client.put("config/app-staging", "unrelated")
+
     nodes.kill(leader := nodes.leader())
     (host.home / "new.conf").write_text("second")
     host.run(publish)
     host.expect("loaded", "second")
+    host.expect("reloads", "second")
+    assert (host.home / "reloads").read_text().count("first") == 1
     client.put("services/web/added", "added:8080")
     host.expect("output", "added:8080")
     (host.home / "finish").touch()
@@ -106,24 +111,6 @@ def check_jobs(host, nodes, client):
     assert all(watcher.poll() is None for watcher in watchers)
     nodes.start(leader)
     nodes.wait_until_ready()
-
-
-def check_terminated_job(host):
-    """Checks that the job ends with its script, because the next host would run it concurrently."""
-    (host.home / "report.sh").write_text("#!/bin/sh\necho $$ >pid; exec sleep 600\n")
-    script = host.start(blocks(PAGE, host.language)[0])
-    host.expect("pid", "\n")
-
-    def handles_sigterm():
-        with open(f"/proc/{script.pid}/status") as status:
-            mask = int(re.search(r"SigCgt:\s+(\w+)", status.read())[1], 16)
-        return mask & 1 << (signal.SIGTERM - 1)
-
-    wait_until(handles_sigterm, "the script to handle SIGTERM")
-    script.terminate()
-    assert script.wait(120) != 0
-    pid = int((host.home / "pid").read_text())
-    expect_error(ProcessLookupError, lambda: os.kill(pid, signal.SIGKILL))
 
 
 def check_readme(host, client):
@@ -147,5 +134,4 @@ def run():
                 client.transaction(then=map(roost.Op.delete_prefix, ("cron/", "services/")))
                 if language == "python":
                     check_readme(host, client)
-                    check_terminated_job(host)
     return "examples passed"

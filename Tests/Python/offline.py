@@ -2,6 +2,7 @@
 
 import ast
 import concurrent.futures
+import contextlib
 import inspect
 import multiprocessing
 import os
@@ -22,9 +23,11 @@ from support import ROOT, background, expect_error, free_port, wait_until
 def client_of(listener):
     listener.settimeout(120)
     host, port = listener.getsockname()[:2]
-    return roost.Client(
-        f"[{host}]:{port}" if ":" in host else f"{host}:{port}", attempt_timeout=120, timeout=120
-    )
+    return roost.Client(f"[{host}]:{port}" if ":" in host else f"{host}:{port}", timeout=120)
+
+
+# Keeps a busy machine from causing probes, which the test's listener doesn't expect.
+without_probes = mock.patch.multiple("roost._transport", _capped=lambda *_: 120)
 
 
 def scripted(attempt, **options):
@@ -83,7 +86,7 @@ def check_settings():
         variables = {f"ROOST_{name}": value for name, value in {"HOME": home, **variables}.items()}
         with mock.patch.dict(os.environ, variables), mock.patch("roost._client.Transport") as made:
             roost.Client(**options)
-        (addresses, tls, token_file), _, timeout, _ = made.call_args.args
+        (addresses, tls, token_file), _, timeout = made.call_args.args
         return ",".join(map(str, addresses)), tls and tls.ca, token_file, timeout
 
     with tempfile.TemporaryDirectory() as home:
@@ -117,9 +120,9 @@ def check_settings():
     expect_error(ValueError, lambda: roost.Client("localhost", token=""))
 
 
-def check_empty_node():
-    """Checks that a client passes over a node that has no users, and so requires a certificate."""
-    denial = roost.PermissionDenied("clientCertificateRequired", "")
+def check_untrusted_node():
+    """Checks that a client passes over a minority of nodes with the wrong certificates."""
+    denial = roost.PermissionDenied("certificateRejected", "")
     assert scripted(mock.Mock(side_effect=[denial, {"revision": 2}])).put("a", "1") == 2
     client = scripted(mock.Mock(side_effect=[denial] * 3))
     expect_error(denial.code, lambda: client.put("a", "1"))
@@ -133,7 +136,6 @@ def check_outcomes():
     for code, expected in [
         ("conditionFailed", False),
         ("notAuthenticated", True),
-        ("idempotencyKeyExpired", True),
     ]:
         attempt = mock.Mock(
             side_effect=[roost.Unavailable("unreachable", "", True), roost.Error(code, "")]
@@ -142,6 +144,53 @@ def check_outcomes():
         assert pickle.loads(pickle.dumps(error)).may_have_happened == expected, code
     client = roost.Client(f"127.0.0.1:{free_port()}", timeout=0)
     assert not expect_error(roost.Unavailable, lambda: client.put("a", "1")).may_have_happened
+
+
+def check_long_outage():
+    """Checks that a write outlasts its key only if it had no effect, and keeps a node's reason."""
+    for is_sent in (False, True):
+        replies = [
+            roost.Unavailable("noQuorum", "", False, {"code": "noQuorum"}),
+            roost.Unavailable("unreachable", "", is_sent),
+            roost.Error("idempotencyKeyExpired", "", True),
+            {"revision": 2},
+        ]
+        client = scripted(mock.Mock(side_effect=replies), timeout=120)
+        if is_sent:
+            assert expect_error("noQuorum", lambda: client.put("a", "1")).may_have_happened
+        else:
+            assert client.put("a", "1") == 2
+
+
+def check_late_replies():
+    """Checks when a client leaves node 0, given the status of each node's readiness probe."""
+
+    def exchange(index, probe, _):
+        if statuses[index] is None:
+            raise roost.Unavailable("unreachable", "timed out")
+        return (statuses[index] if probe.path == "/readyz" else 200), b""
+
+    for statuses, silence, successor in [
+        ((200, 200, 200), 1, None),
+        ((200, 200, 200), 4, 1),
+        ((None, None, 200), 1, 2),
+        ((503, 503, 200), 1, 2),
+        ((503, 503, None), 4, None),
+        ((None, 503, 503), 1, 1),
+    ]:
+        transport = roost.Client("a,b,c")._transport
+        transport._exchange = exchange
+        with mock.patch("time.clock_gettime", lambda _: 0):
+            problem = transport._find_problem(0, roost._transport.Request("GET", "/"), silence, 1)
+            assert (problem and transport.leave(0)) == successor, statuses
+
+
+def check_read_only_transaction():
+    attempt = mock.Mock(return_value={"succeeded": True, "revision": 1, "results": []})
+    for operation in (roost.Op.get, roost.Op.delete):
+        scripted(attempt).transaction(otherwise=[operation("a")])
+        has_key = "Idempotency-Key" in attempt.call_args.args[1].headers
+        assert has_key == (operation is roost.Op.delete)
 
 
 def check_proxy_errors():
@@ -155,17 +204,17 @@ def check_lock_timeouts():
     """Checks when an acquisition gives up on silent nodes, using a simulated clock."""
     clock, recovery = 0, float("inf")
 
-    def attempt(index, request, timeout):
+    def attempt(index, request):
         nonlocal clock
         if clock >= recovery:
             return {"fence": "1"}
-        clock += timeout
+        clock += 1
         raise roost.Unavailable("unreachable", "timed out", True)
 
     client = scripted(attempt)
     with mock.patch("time.clock_gettime", lambda _: clock), mock.patch("time.sleep"):
         expect_error("unreachable", client.lock("a", wait=1).acquire)
-        assert clock == 9, "expected one attempt per node"
+        assert clock == 6
         for outage in (3, 7500):
             clock, recovery = 0, outage
             with client.lock("a"):
@@ -174,19 +223,19 @@ def check_lock_timeouts():
 
 def check_unreachable_lock_warns():
     """Checks that a wait for the cluster is logged, but not a wait for another holder."""
-    for is_sent in (False, True):
-        failures = [roost.Unavailable("unreachable", "", is_sent)] * 30
+    for error in (roost.Unavailable("unreachable", ""), roost.Error("stillWaiting", "")):
+        failures = [error] * 30
         client = scripted(mock.Mock(side_effect=[*failures, {"fence": "1"}, {}]))
         with mock.patch("time.sleep"), mock.patch("roost._transport.logger") as logger:
             with client.lock("a", ttl=3600):
-                assert logger.warning.call_count == (0 if is_sent else 1)
+                assert logger.warning.call_count == (error.code == "unreachable")
 
 
 def check_hung_renewal():
     """Checks that the loss is signaled within the TTL, although a renewal never returns."""
     clock, resume = 0, threading.Event()
 
-    def attempt(index, request, timeout):
+    def attempt(index, request):
         nonlocal clock
         if request.method == "PUT":
             clock = 0.095
@@ -230,7 +279,7 @@ def check_forked_holder():
     attempt = mock.Mock(return_value={"fence": "1"})
 
     def release():
-        assert not lock.held
+        assert not lock.held and lock.lost.is_set()
         lock.release()
         assert attempt.call_count == 1, "the child released its parent's lock"
 
@@ -239,6 +288,7 @@ def check_forked_holder():
         assert child.exitcode == 0
 
 
+@without_probes
 def check_connections():
     """Checks that a connection is reused, but not after a fork or an interrupted request."""
 
@@ -267,14 +317,21 @@ def check_connections():
             assert call.result(120)
 
 
-@mock.patch("roost._watches._CHECK_INTERVAL", 0)
-def check_stale_node_behind_balancer():
-    transport = scripted(lambda *_: {"revision": 9})._transport
-    batches = roost._watches._while_current(transport, b"", 0, [([], 5)] * 2)
-    expect_error(ConnectionError, lambda: list(batches))
+@without_probes
+def check_unavailable_node_behind_balancer():
+    """Checks that a retry uses a new connection, which can reach another node."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        call = background(client_of(listener).delete, "a")
+        with contextlib.ExitStack() as connections:
+            for status in (503, 200):
+                connection = connections.enter_context(listener.accept()[0])
+                connection.recv(4096)
+                head = b"HTTP/1.1 %d -\r\nContent-Length: 18\r\n\r\n" % status
+                connection.sendall(head + b'{"deletedCount":1}')
+            assert call.result(120)
 
 
-@mock.patch.multiple("roost._watches", _CHECK_INTERVAL=3600, _IDLE_TIMEOUT=120)
+@without_probes
 def check_watch_resumes_mid_revision():
     """Checks that a revision is delivered once if the connection ends between its changes."""
     first, second = (

@@ -3,6 +3,7 @@
 //
 // usage: incidentapp lock|election|queue|mirror
 //        incidentapp embedded ID CLUSTER ADDRESS TLS-DIRECTORY DATA-DIRECTORY
+//        incidentapp job put|hold|register|follow NAME
 //
 // A number on standard input starts that many concurrent lock calls.
 
@@ -30,16 +31,34 @@ func startNode(_ arguments: [String]) async throws -> ClusterNode {
   return try await ClusterNode(configuration)
 }
 
-let role = CommandLine.arguments[1]
-var configuration = ClientConfiguration.fromEnvironment()
-configuration.hooks.event = { print("client:", $0) }
-let node = role == "embedded" ? try await startNode(Array(CommandLine.arguments[2...])) : nil
-let cluster = try node?.client(configuration) ?? ClusterClient(configuration)
-let application = Application(cluster: cluster, role: role)
-
-Task.detached { [application] in
-  do { try await application.run() } catch { print("fatal", error) }
+func runJob(_ arguments: [String]) async {
+  guard arguments.count == 2, let job = CommonJob(rawValue: arguments[0]) else {
+    fatalError("invalid arguments: \(arguments)")
+  }
+  var configuration = ClientConfiguration.fromEnvironment()
+  configuration.sessionLifetime = .seconds(3)
+  do {
+    try await ClusterClient.with(configuration) { try await job.run(on: Key(arguments[1]), $0) }
+  } catch {
+    print("fatal", error)
+  }
 }
-while let count = readLine().flatMap({ Int($0) }) {
-  Task.detached { [application] in await application.lockConcurrently(count: count) }
+
+let role = CommandLine.arguments[1]
+let arguments = Array(CommandLine.arguments[2...])
+if role == "job" {
+  await runJob(arguments)
+} else {
+  var configuration = ClientConfiguration.fromEnvironment()
+  configuration.hooks.event = { print("client:", $0) }
+  let node = role == "embedded" ? try await startNode(arguments) : nil
+  let cluster = try node?.client(configuration) ?? ClusterClient(configuration)
+  let application = Application(cluster: cluster, role: role)
+  Task.detached {
+    do { try await application.run() } catch { print("fatal", error) }
+  }
+  while let count = readLine().flatMap({ Int($0) }) {
+    Task.detached { await application.lockConcurrently(count: count) }
+  }
+  withExtendedLifetime(node) {}
 }

@@ -3,7 +3,8 @@
     with roost.Client() as client, client.lock("report") as lock:
         client.put("reports/latest", build_report(), lock=lock)
 
-Keys and values may be passed as strings or bytes, and are returned as bytes. Times are in seconds.
+Keys and values may be passed as strings or bytes, and are returned as bytes. Durations are
+seconds or `timedelta` objects.
 """
 
 from ._client import Client as Client

@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
-import json
 import os
 import socket
 from collections.abc import Generator, Iterable, Sequence
 
 from ._errors import Error, LockLost
-from ._grants import Lease, Lock, Registration, lifetime
+from ._grants import Fence, Lease, Lock, Registration, fence_fields, lifetime
 from ._settings import File, default_timeout, resolve
-from ._transactions import If, Op, TransactionResult, decode_result
+from ._transactions import If, Op, TransactionResult, is_read_only, run_transaction
 from ._transport import Request, Transport
-from ._values import JSON, Change, Data, Entry, Listing, decode_entry, encode, to_bytes, url
+from ._values import (
+    JSON,
+    Change,
+    Data,
+    Duration,
+    Entry,
+    Listing,
+    decode_entry,
+    to_bytes,
+    to_seconds,
+    url,
+)
 from ._watches import Mirror, list_keys, revision_request, watch
 
 
@@ -31,7 +41,6 @@ class Client:
         certificate: The path of a client certificate. New connections use the latest TLS files.
         key: The path of that certificate's private key.
         timeout: The time for which a call retries. The default is `ROOST_TIMEOUT`, or 30.
-        attempt_timeout: The time for which a node may be silent before the next one is tried.
     """
 
     def __init__(
@@ -44,12 +53,11 @@ class Client:
         ca: File | None = None,
         certificate: File | None = None,
         key: File | None = None,
-        timeout: float | None = None,
-        attempt_timeout: float = 3,
+        timeout: Duration | None = None,
     ) -> None:
         target = resolve(endpoints, cluster, token_file, ca, certificate, key, token is not None)
-        timeout = default_timeout() if timeout is None else timeout
-        self._transport = Transport(target, token, timeout, attempt_timeout)
+        timeout = default_timeout() if timeout is None else to_seconds(timeout)
+        self._transport = Transport(target, token, timeout)
 
     def close(self) -> None:
         """Closes the idle connections. Locks, leases, registrations, and mirrors continue."""
@@ -79,15 +87,16 @@ class Client:
         key: Data,
         value: Data,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         lease: Lease | None = None,
         keep_ttl: bool = False,
         if_revision: int | None = None,
-        lock: Lock | None = None,
+        lock: Fence | None = None,
     ) -> int:
         """Sets a key and returns the new revision.
 
         The key expires after `ttl`, with `lease`, as before if `keep_ttl` is true, or else never.
+        `lock` is a `Lock`, or a tuple of the name and fencing token of a lock held elsewhere.
 
         Raises:
             ConditionFailed: The key's revision isn't `if_revision`, where 0 stands for no key.
@@ -98,12 +107,12 @@ class Client:
         return int(self._write(key, to_bytes(value), if_revision, lock, options)["revision"])
 
     def delete(
-        self, key: Data, *, if_revision: int | None = None, lock: Lock | None = None
+        self, key: Data, *, if_revision: int | None = None, lock: Fence | None = None
     ) -> bool:
         """Deletes a key and returns whether it existed. The options are those of `put`."""
         return bool(self._write(key, None, if_revision, lock, {})["deletedCount"])
 
-    def increment(self, key: Data, amount: int = 1, *, lock: Lock | None = None) -> int:
+    def increment(self, key: Data, amount: int = 1, *, lock: Fence | None = None) -> int:
         """Adds to a counter, which starts at 0 and keeps its TTL, and returns the sum."""
         return self.transaction(then=[Op.increment(key, amount)], lock=lock).results[0].number
 
@@ -113,7 +122,7 @@ class Client:
         conditions: Iterable[JSON] = (),
         then: Iterable[JSON] = (),
         otherwise: Iterable[JSON] = (),
-        lock: Lock | None = None,
+        lock: Fence | None = None,
     ) -> TransactionResult:
         """Atomically runs `then` if all conditions hold, and `otherwise` if they don't.
 
@@ -123,21 +132,22 @@ class Client:
         steps = {"if": [*conditions], "then": [*then], "else": [*otherwise]}
         if lock:
             # The fence is a condition, so it can't protect the branch that runs if one fails.
-            if any(step["op"] not in ("get", "list") for step in steps["else"]):
+            if not is_read_only(steps["else"]):
                 raise ValueError("with a lock, 'otherwise' may only read")
             steps["if"].append(If.held(lock))
-        result = decode_result(self._transport.write(_transaction_request(steps)))
+        result = run_transaction(self._transport, steps)
         if lock and not result and (len(steps["if"]) == 1 or not self._is_held(lock)):
-            lock._lose()
-            raise LockLost("fenced", f"lock {lock.name!r} is no longer held")
+            if isinstance(lock, Lock):
+                lock._lose()
+            raise LockLost("fenced", f"lock {fence_fields(lock)['lock']!r} is no longer held")
         return result
 
     def lock(
         self,
         name: Data,
         *,
-        ttl: float = 15,
-        wait: float | None = None,
+        ttl: Duration = 15,
+        wait: Duration | None = None,
         shared: bool = False,
         permits: tuple[int, int] | None = None,
         label: str | None = None,
@@ -150,7 +160,7 @@ class Client:
             name: The lock's name, which is independent of any key.
             ttl: The time until the lock passes on if this process fails.
             wait: The time until `LockBusy` is raised. None waits indefinitely, even through an
-                outage. Otherwise, an outage ends the wait after one last attempt on each node.
+                outage. Otherwise, an outage raises `Unavailable` five seconds after the wait ends.
             shared: Whether to allow other shared holders.
             permits: `(1, 5)` acquires one of the five permits of a semaphore.
             label: The holder's name in listings. The default is the host and process ID.
@@ -160,18 +170,19 @@ class Client:
             "permits": permits and "{}/{}".format(*permits),
             "label": label or f"{socket.gethostname()} pid {os.getpid()}",
         }
-        return Lock(self._transport, name, ttl, wait, options)
+        return Lock(self._transport, name, to_seconds(ttl), wait, options)
 
-    def lease(self, ttl: float = 15) -> Lease:
+    def lease(self, ttl: Duration = 15) -> Lease:
         """Grants a lease that renews itself until it is revoked."""
-        return Lease(self._transport, ttl)
+        return Lease(self._transport, to_seconds(ttl))
 
-    def register(self, key: Data, value: Data, *, ttl: float = 15) -> Registration:
+    def register(self, key: Data, value: Data, *, ttl: Duration = 15) -> Registration:
         """Sets a key that lasts until the result is closed, or for `ttl` after this process fails.
 
-        If the key's lease is lost, for example in an outage, the key is written again.
+        The key is written again whenever it is missing. A value that another client writes later is
+        neither replaced nor deleted.
         """
-        return Registration(self._transport, key, to_bytes(value), ttl)
+        return Registration(self._transport, key, to_bytes(value), to_seconds(ttl))
 
     def watch(
         self, prefix: Data = "", *, start_revision: int | None = None
@@ -192,10 +203,15 @@ class Client:
         return Mirror(self._transport, to_bytes(prefix))
 
     def _write(
-        self, key: Data, value: bytes | None, revision: int | None, lock: Lock | None, options: JSON
+        self,
+        key: Data,
+        value: bytes | None,
+        revision: int | None,
+        lock: Fence | None,
+        options: JSON,
     ) -> JSON:
         if lock:
-            options = {**options, "lock": lock.name, "fence": lock.fence}
+            options = {**options, **fence_fields(lock)}
         headers = {}
         if revision is not None:
             headers = {"If-Match": f'"{revision:d}"'} if revision else {"If-None-Match": "*"}
@@ -203,15 +219,9 @@ class Client:
         try:
             return self._transport.write(Request(method, path, value, headers))
         except LockLost:
-            if lock:
+            if isinstance(lock, Lock):
                 lock._lose()
             raise
 
-    def _is_held(self, lock: Lock) -> bool:
-        request = _transaction_request({"if": [If.held(lock)]})
-        return bool(self._transport.request(request).body["succeeded"])
-
-
-def _transaction_request(steps: JSON) -> Request:
-    body = json.dumps(steps, default=encode, ensure_ascii=False).encode()
-    return Request("POST", url("txn"), body, {"Content-Type": "application/json"})
+    def _is_held(self, lock: Fence) -> bool:
+        return run_transaction(self._transport, {"if": [If.held(lock)]}).succeeded

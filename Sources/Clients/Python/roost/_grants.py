@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import os
 import threading
 import uuid
+from typing import Union
 
-from ._errors import Error, LeaseLost, LockBusy, LockLost, Unavailable
-from ._transport import Request, Transport, jitter, logger, now
-from ._values import JSON, Data, duration, url
+from ._errors import ConditionFailed, Error, LeaseLost, LockBusy, LockLost, Unavailable
+from ._transport import STREAM_REPLY_TIME, Request, Response, Transport, logger, now
+from ._values import JSON, Data, Duration, duration, to_seconds, url
 
 # The part of a TTL after which a grant counts as lost. The rest lets its holder stop, and covers
 # clock drift.
 _USABLE_FRACTION = 0.9
 # The longest wait that the cluster accepts in one request.
 _MAX_WAIT = 3600
+# The time that the cluster has to answer once a wait has ended, which allows for a failover.
+_ANSWER_TIMEOUT = 5
 
 
 class Grant:
@@ -26,7 +30,7 @@ class Grant:
     """
 
     def __init__(self, transport: Transport, ttl: float) -> None:
-        self.lost = threading.Event()
+        self._lost = threading.Event()
         self._transport, self._ttl = transport, ttl
         self._path = ""
         self._deadline = 0.0
@@ -35,9 +39,19 @@ class Grant:
         self._stop = threading.Event()
 
     @property
+    def lost(self) -> threading.Event:
+        """An event that is set once it is lost. It is always set in a forked child."""
+        if self._pid in (None, os.getpid()):
+            return self._lost
+        # No thread in this process would ever set the parent's event.
+        event = threading.Event()
+        event.set()
+        return event
+
+    @property
     def remaining(self) -> float:
         """The time until `lost` is set if no renewal succeeds. It is 0 in a forked child."""
-        if self._pid != os.getpid() or self.lost.is_set():
+        if self._pid != os.getpid() or self._lost.is_set():
             return 0
         if (remaining := self._deadline - now()) <= 0:
             # Once anyone has seen the deadline pass, a late renewal must not count.
@@ -65,8 +79,7 @@ class Grant:
             raise
 
     def _renew(self, timeout: float) -> float:
-        request = Request("PUT", self._path)
-        return self._transport.request(request, timeout, attempt_timeout=self._ttl / 6).sent_at
+        return _renew(self._transport, self._path, self._ttl, timeout).sent_at
 
     def _extend(self, sent_at: float) -> None:
         # The cluster restarted the TTL after the request was sent.
@@ -93,7 +106,7 @@ class Grant:
 
     def _lose(self) -> None:
         if self._pid == os.getpid():
-            self.lost.set()
+            self._lost.set()
             self._stop.set()
 
     def _end(self) -> None:
@@ -108,7 +121,7 @@ class Grant:
         except (LockLost, LeaseLost):
             if now() < self._deadline:
                 # It can't have expired yet, so it was revoked.
-                self.lost.set()
+                self._lost.set()
         except Error as error:
             logger.warning("%s will expire instead of being released: %s", self._path, error)
 
@@ -123,13 +136,14 @@ class Lock(Grant):
     """
 
     def __init__(
-        self, transport: Transport, name: Data, ttl: float, wait: float | None, options: JSON
+        self, transport: Transport, name: Data, ttl: float, wait: Duration | None, options: JSON
     ) -> None:
         super().__init__(transport, ttl)
         self.name = name
-        self._wait, self._options = math.inf if wait is None else wait, options
+        self._wait = math.inf if wait is None else to_seconds(wait)
+        self._options = options
         self._fence: int | None = None
-        # This is never released, so that two threads can't share one acquisition.
+        # This stays locked after a grant, so that two threads can't share one acquisition.
         self._in_use = threading.Lock()
 
     @property
@@ -144,19 +158,28 @@ class Lock(Grant):
         if not self.held:
             raise LockLost("lockLost", f"lock {self.name!r} is not held")
 
-    def acquire(self) -> None:
-        """Waits for the lock, or raises `LockBusy`."""
+    def acquire(self, blocking: bool = True, timeout: Duration | None = None) -> bool:
+        """Waits for the lock and returns True, or raises `LockBusy` after the lock's `wait`.
+
+        `blocking=False` or a `timeout` replaces `wait`. The result is then False if the lock stays
+        busy, and the call may be repeated. An outage still raises `Unavailable`.
+        """
+        # In `threading`, -1 stands for no timeout.
+        wait = None if timeout is None or timeout == -1 else to_seconds(timeout)
+        if not blocking:
+            if wait is not None:
+                raise ValueError("can't specify a timeout for a non-blocking call")
+            wait = 0
         if not self._in_use.acquire(blocking=False):
             raise RuntimeError("a Lock can be used only once; call Client.lock again")
-        deadline = now() + self._wait
-        while True:
-            try:
-                return self._request(min(max(deadline - now(), 0), _MAX_WAIT))
-            except (LockBusy, LockLost, Unavailable) as error:
-                # A request can expire during a failover, which deserves another try.
-                grace = self._transport.timeout if isinstance(error, LockLost) else 0
-                if now() >= deadline + grace:
-                    raise
+        try:
+            self._acquire(now() + (self._wait if wait is None else wait))
+        except Error as error:
+            self._in_use.release()
+            if wait is None or not isinstance(error, LockBusy):
+                raise
+            return False
+        return True
 
     def release(self) -> None:
         """Releases the lock, or lets it expire if the cluster is unavailable."""
@@ -168,21 +191,42 @@ class Lock(Grant):
 
     def __exit__(self, exception_type: object, *_: object) -> None:
         self.release()
-        if exception_type is None and self.lost.is_set():
+        if exception_type is None and self._lost.is_set():
             raise LockLost("lockLost", f"lock {self.name!r} was lost")
 
+    def _acquire(self, deadline: float) -> None:
+        while True:
+            try:
+                return self._request(min(max(deadline - now(), 0), _MAX_WAIT))
+            except (LockBusy, LockLost, Unavailable) as error:
+                # A request can expire during a failover, which deserves another try.
+                grace = self._transport.timeout if isinstance(error, LockLost) else 0
+                if now() >= deadline + grace:
+                    raise
+
     def _request(self, wait: float) -> None:
-        path = url(
-            "locks", self.name, ttl=duration(self._ttl), wait=duration(wait), **self._options
-        )
-        # A silent node looks the same as a held lock, so attempts stay short. They share a key, and
-        # with it the place in the queue. The extra second lets the cluster's timeout come first.
-        request = Request("POST", path).with_key(str(uuid.uuid4()))
-        node_count = len(self._transport.addresses)
-        response = self._transport.request(request, wait + 1, late_attempts=node_count)
+        options = {"ttl": duration(self._ttl), "wait": duration(wait), **self._options}
+        request = Request("POST", url("locks", self.name, poll=True, **options))
+        # A dead connection must be noticed before the request's session expires.
+        reply_time = min(wait + request.reply_time, max(0.6 * self._ttl, 1), STREAM_REPLY_TIME)
+        request = request._replace(reply_time=reply_time)
+        # All attempts share a key, and with it the place in the queue.
+        request = request.with_key(str(uuid.uuid4()))
+        deadline = now() + wait + _ANSWER_TIMEOUT
+        response = None
+        while not response:
+            try:
+                response = self._transport.request(request, deadline - now())
+            except Error as error:
+                if error.code != "stillWaiting":
+                    raise
         fence = int(response.body["fence"])
         self._start(url("locks", self.name, fence=fence), response.sent_at)
         self._fence = fence
+
+
+# A lock, or the name and fencing token of one that another process holds.
+Fence = Union[Lock, tuple[Data, Union[int, str]]]
 
 
 class Lease(Grant):
@@ -193,9 +237,7 @@ class Lease(Grant):
 
     def __init__(self, transport: Transport, ttl: float) -> None:
         super().__init__(transport, ttl)
-        # Without an idempotency key, each attempt gets a new lease with its full TTL. The others
-        # have no keys, and expire.
-        response = transport.request(Request("POST", url("leases", ttl=duration(ttl))))
+        response = _grant_lease(transport, ttl)
         self.id = int(response.body["lease"])
         self._start(url("leases", str(self.id)), response.sent_at)
 
@@ -208,7 +250,7 @@ class Lease(Grant):
 
     def __exit__(self, exception_type: object, *_: object) -> None:
         self.revoke()
-        if exception_type is None and self.lost.is_set():
+        if exception_type is None and self._lost.is_set():
             raise LeaseLost("leaseLost", f"lease {self.id} was lost")
 
 
@@ -219,10 +261,11 @@ class Registration:
         self._transport, self._key, self._value, self._ttl = transport, key, value, ttl
         self._pid = os.getpid()
         self._closed = threading.Event()
-        self._lease: Lease | None = None
+        self._lease = ""
         try:
-            self._register()
-            threading.Thread(target=self._recover, name="roost registration", daemon=True).start()
+            self._lease = _grant_lease(transport, ttl).body["lease"]
+            self._put({})
+            threading.Thread(target=self._maintain, name="roost registration", daemon=True).start()
         except BaseException:
             # The caller never receives the registration, so nothing else would close it.
             self.close()
@@ -232,11 +275,15 @@ class Registration:
         """Deletes the key, unless another client has replaced it. So does leaving `with`."""
         if self._pid != os.getpid():
             return
+        self._closed.set()
+        if not self._lease:
+            return
         try:
-            self._closed.set()
-        finally:
-            if self._lease:
-                self._lease.revoke()
+            with contextlib.suppress(LeaseLost):
+                request = Request("DELETE", url("leases", self._lease))
+                self._transport.request(request, min(self._ttl, self._transport.timeout))
+        except Error as error:
+            logger.warning("%r will expire instead of being deleted: %s", self._key, error)
 
     def __enter__(self) -> Registration:
         return self
@@ -244,30 +291,59 @@ class Registration:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _register(self) -> None:
-        # `close` sets the event and then reads the lease. The opposite order here ensures that one
-        # of the two revokes it.
-        lease = self._lease = Lease(self._transport, self._ttl)
-        if self._closed.is_set():
-            return lease.revoke()
-        try:
-            path = url("keys", self._key, lease=lease.id)
-            self._transport.write(Request("PUT", path, self._value))
-        except Error:
-            lease.revoke()
-            raise
+    def _put(self, headers: dict[str, str]) -> None:
+        path = url("keys", self._key, lease=self._lease)
+        self._transport.write(Request("PUT", path, self._value, headers))
 
-    def _recover(self) -> None:
-        while self._lease and self._lease._stop.wait() and not self._closed.is_set():
-            logger.warning("registering %r again, because its lease was lost", self._key)
+    def _maintain(self) -> None:
+        while not self._closed.wait(min(self._ttl / 4, 5)):
             try:
-                self._register()
+                self._refresh()
             except Error as error:
-                logger.warning("cannot register %r: %s", self._key, error)
-                self._closed.wait(jitter.uniform(0.5, 1.5))
+                if not self._closed.is_set():
+                    logger.warning("cannot keep %r registered: %s", self._key, error)
+
+    def _refresh(self) -> None:
+        try:
+            _renew(self._transport, url("leases", self._lease), self._ttl, self._ttl)
+        except LeaseLost:
+            self._lease = _grant_lease(self._transport, self._ttl).body["lease"]
+        # `close` sets the event and then reads the lease. With the opposite order here, the key is
+        # never attached to a lease that `close` has missed.
+        if self._closed.is_set():
+            return
+        try:
+            self._transport.request(Request("GET", url("entries", self._key)), self._ttl / 4)
+        except Error as error:
+            if error.code != "keyNotFound":
+                raise
+            with contextlib.suppress(ConditionFailed):
+                self._put({"If-None-Match": "*"})
+                logger.warning("%r was missing and has been written again", self._key)
 
 
-def lifetime(ttl: float | None, lease: Lease | None, keep_ttl: bool) -> JSON:
+def _grant_lease(transport: Transport, ttl: float) -> Response:
+    # Without an idempotency key, each attempt gets a new lease with its full TTL. The others have
+    # no keys, and expire.
+    return transport.request(Request("POST", url("leases", ttl=duration(ttl))))
+
+
+def _renew(transport: Transport, path: str, ttl: float, timeout: float) -> Response:
+    request = Request("PUT", path)
+    return transport.request(request._replace(reply_time=min(request.reply_time, ttl / 6)), timeout)
+
+
+def fence_fields(lock: Fence) -> JSON:
+    """Returns the fields that make a write depend on a lock."""
+    if isinstance(lock, Lock):
+        return {"lock": lock.name, "fence": lock.fence}
+    if not isinstance(lock, tuple):
+        raise TypeError(f"expected a Lock or a (name, token) tuple, got {type(lock).__name__}")
+    name, token = lock
+    return {"lock": name, "fence": int(token)}
+
+
+def lifetime(ttl: Duration | None, lease: Lease | None, keep_ttl: bool) -> JSON:
     """Returns the fields of a put that say when its key expires."""
     text = None if ttl is None else duration(ttl)
     fields = {"ttl": text, "lease": lease and str(lease.id), "keepTtl": keep_ttl}

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass
 
-from ._grants import Lease, Lock, lifetime
-from ._values import JSON, Data, Entry, decode_entries, decode_entry
+from ._grants import Fence, Lease, fence_fields, lifetime
+from ._transport import Request, Transport
+from ._values import JSON, Data, Duration, Entry, Listing, decode_entries, decode_entry, encode, url
 
 
 class If:
@@ -32,9 +34,9 @@ class If:
         return {"check": "revision", "key": key, "number": revision}
 
     @staticmethod
-    def held(lock: Lock) -> JSON:
+    def held(lock: Fence) -> JSON:
         """Requires that the lock is still held."""
-        return {"check": "lock", "lock": lock.name, "fence": lock.fence}
+        return {"check": "lock", **fence_fields(lock)}
 
 
 class Op:
@@ -55,7 +57,7 @@ class Op:
         key: Data,
         value: Data,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         lease: Lease | None = None,
         keep_ttl: bool = False,
     ) -> JSON:
@@ -83,7 +85,7 @@ class OpResult:
     """The result of an operation. Fields that don't apply to it are None, empty, or 0."""
 
     entry: Entry | None
-    entries: dict[bytes, Entry]
+    entries: Listing
     number: int
     deleted_count: int
 
@@ -100,11 +102,24 @@ class TransactionResult:
         return self.succeeded
 
 
-def decode_result(body: JSON) -> TransactionResult:
+def is_read_only(operations: list[JSON]) -> bool:
+    return all(operation.get("op") in ("get", "list") for operation in operations)
+
+
+def run_transaction(transport: Transport, steps: JSON) -> TransactionResult:
+    body = json.dumps(steps, default=encode, ensure_ascii=False).encode()
+    request = Request("POST", url("txn"), body, {"Content-Type": "application/json"})
+    if is_read_only(steps.get("then", []) + steps.get("else", [])):
+        # With an idempotency key, it would go through the log and occupy a cached reply.
+        return _decode_result(transport.request(request._replace(is_read_only=True)).body)
+    return _decode_result(transport.write(request))
+
+
+def _decode_result(body: JSON) -> TransactionResult:
     results = [
         OpResult(
             decode_entry(result["entry"]) if "entry" in result else None,
-            decode_entries(result.get("keys", ())),
+            Listing(decode_entries(result.get("keys", ())), body["revision"]),
             result.get("number", 0),
             result.get("deletedCount", 0),
         )

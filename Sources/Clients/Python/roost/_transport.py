@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import contextlib
 import http.client
+import io
 import json
 import logging
 import math
@@ -17,7 +18,8 @@ import ssl
 import sys
 import time
 import uuid
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Any, NamedTuple, cast
 
 from ._errors import Error, PermissionDenied, Unavailable, response_error
 from ._resolver import Resolver
@@ -30,8 +32,16 @@ jitter = random.SystemRandom()
 
 # A truncated or foreign response raises ValueError.
 NETWORK_ERRORS = (OSError, ValueError, http.client.HTTPException)
-# These can be specific to one node.
-CERTIFICATE_ERRORS = ("certificateRejected", "clientCertificateRequired")
+# A node writes to a watch, or answers a lock request, at least this often.
+STREAM_REPLY_TIME = 8
+# The bounds of the time that a node has for one round trip.
+_MIN_PATIENCE, MAX_PATIENCE = 0.25, 3
+# The time between the probes of a node whose reply is late.
+_PROBE_INTERVAL = 0.7
+# A node answers every request within this time, if only with an error.
+_MAX_REPLY_TIME = 12
+# The size above which a request may take a while to arrive.
+_CHUNK_SIZE = 64 << 10
 # The time for which the cluster recognizes a retry.
 _RETRY_WINDOW = 45
 # Lets an intermediate CA be trusted without its root. Python 3.9 has no name for this flag.
@@ -46,6 +56,10 @@ def now() -> float:
     return time.monotonic()
 
 
+# Receives the length of a silence and the timeout for probes, and raises an error to stop waiting.
+OnSilence = Callable[[float, float], None]
+
+
 class Request(NamedTuple):
     method: str
     path: str
@@ -53,6 +67,13 @@ class Request(NamedTuple):
     headers: dict[str, str] = {}
     # The time at which the caller stops waiting, however quick each step has been.
     deadline: float = math.inf
+    # The time in which a ready node should reply. Behind a load balancer, probes can reach another
+    # node than the request, so this is the only way to notice that its connection is dead.
+    reply_time: float = 3
+    # The time that a node has for one round trip, which doubles when an attempt takes longer.
+    patience: float = MAX_PATIENCE
+    # Whether the request changes nothing, although its method isn't GET.
+    is_read_only: bool = False
 
     def with_key(self, key: str) -> Request:
         return self._replace(headers={**self.headers, "Idempotency-Key": key})
@@ -107,19 +128,55 @@ class Credentials:
         return self._tls[1]
 
 
+class _Reader(io.RawIOBase):
+    """Reads from a socket for `http.client`, and asks the transport what to do about a silence."""
+
+    def __init__(
+        self, sock: socket.socket, patience: float, deadline: float, on_silence: OnSilence | None
+    ) -> None:
+        self._sock = sock
+        self._patience = patience
+        self._deadline = deadline
+        self._on_silence = on_silence
+
+    def makefile(self, _: str) -> io.BufferedReader[_Reader]:
+        return io.BufferedReader(self)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        start, timeout = now(), self._patience
+        while True:
+            self._sock.settimeout(_capped(timeout, self._deadline))
+            try:
+                count = self._sock.recv_into(buffer)
+            except socket.timeout:
+                if not self._on_silence or now() >= self._deadline:
+                    raise
+                self._on_silence(now() - start, self._patience)
+                timeout = max(self._patience, _PROBE_INTERVAL)
+            else:
+                # A response that has begun is costly to repeat.
+                self._patience = MAX_PATIENCE
+                return count
+
+
 class Transport:
     """Sends requests to a cluster. It has no mutex that a fork or a signal could leave locked."""
 
-    def __init__(
-        self, target: Target, token: str | None, timeout: float, attempt_timeout: float
-    ) -> None:
+    def __init__(self, target: Target, token: str | None, timeout: float) -> None:
         self.credentials = Credentials(target, token)
         has_token, has_tls = bool(self.credentials.headers()), bool(self.credentials.context())
         self.addresses = target.addresses
         for address in self.addresses:
             if has_token and not has_tls and not address.is_local:
                 raise ValueError(f"refusing to send a token to {address} without TLS; pass ca")
-        self.timeout, self.attempt_timeout = timeout, attempt_timeout
+        self.timeout = timeout
+        # The patience with which requests start, which follows the last reply.
+        self._patience: float = _MIN_PATIENCE
+        # The time at which each node last passed a probe, which all waiting threads share.
+        self._ready_at = [-math.inf for _ in self.addresses]
         # The index of the node that requests try first.
         self.preferred = jitter.randrange(len(self.addresses))
         self._idle = [collections.deque[socket.socket]() for _ in self.addresses]
@@ -133,109 +190,91 @@ class Transport:
 
     def write(self, request: Request, timeout: float | None = None) -> JSON:
         """Sends a write whose attempts share an idempotency key, so it is applied at most once."""
-        start = now()
-        timeout = self.timeout if timeout is None else timeout
-        if self._trusts_clock:
+        deadline = now() + (self.timeout if timeout is None else timeout)
+        while self._trusts_clock:
             # The cluster rejects an old UUIDv7, so even a suspended process can't repeat a write.
+            start = now()
             try:
-                return self.request(request.with_key(_uuid7()), timeout).body
+                return self.request(request.with_key(_uuid7()), deadline - start).body
             except Error as error:
                 if error.code not in _KEY_REJECTIONS:
                     raise
                 if now() - start < _RETRY_WINDOW / 2:
                     logger.warning("this host's clock differs from the cluster's: %s", error)
                     self._trusts_clock = False
-                if error.may_have_happened:
-                    raise
         request = request.with_key(str(uuid.uuid4()))
-        return self.request(request, start + timeout - now(), retry_window=_RETRY_WINDOW).body
+        return self.request(request, deadline - now(), retry_window=_RETRY_WINDOW).body
 
     def request(
-        self,
-        request: Request,
-        timeout: float | None = None,
-        *,
-        attempt_timeout: float = math.inf,
-        late_attempts: int = 0,
-        retry_window: float = math.inf,
+        self, request: Request, timeout: float | None = None, *, retry_window: float = math.inf
     ) -> Response:
         """Sends a request that is safe to repeat to each node in turn, until one completes it.
 
-        `late_attempts` attempts may run to their end after the timeout. Retries end `retry_window`
-        after the first attempt that may have been applied.
+        Retries end `retry_window` after the first attempt that may have been applied.
         """
-        deadline = now() + (self.timeout if timeout is None else timeout)
-        index, delay, may_have_happened = self.preferred, 0.02, False
-        attempt_count, untrusted = 0, set()
+        timeout = self.timeout if timeout is None else timeout
+        patience = MAX_PATIENCE if len(request.body or b"") > _CHUNK_SIZE else self._patience
+        request = request._replace(deadline=now() + timeout, patience=patience)
+        failures = _Failures(request, len(self.addresses))
+        index, delay = self.preferred, 0.02
         while True:
-            sent_at, limit = now(), min(attempt_timeout, self.attempt_timeout)
-            if not late_attempts:
-                limit = _capped(limit, deadline)
-                request = request._replace(deadline=deadline)
-            attempt_count += 1
+            sent_at = now()
             try:
-                body = self.attempt(index, request, limit)
+                return Response(self.attempt(index, request), sent_at)
             except Error as error:
-                if request.method != "GET":
-                    may_have_happened = _may_have_happened(error, may_have_happened)
-                error.may_have_happened = may_have_happened
-                if may_have_happened:
-                    deadline = min(deadline, sent_at + retry_window)
-                if error.code in CERTIFICATE_ERRORS:
-                    # A minority of misconfigured nodes is no worse than their failure.
-                    untrusted.add(index)
-                    if attempt_count >= len(self.addresses) and self.is_majority(untrusted):
-                        raise
-                elif not isinstance(error, Unavailable):
-                    raise
-                # A lock can wait indefinitely, which would hide a wrong address.
-                if late_attempts and not may_have_happened and attempt_count == 10:
-                    logger.warning("waiting for the cluster to accept a lock request: %s", error)
-                index = (index + 1) % len(self.addresses)
-                if not late_attempts:  # A node is also silent while a lock is taken.
-                    self.preferred = index
-                time.sleep(jitter.uniform(0, delay))
-                delay = min(2 * delay, 0.25)
-                if now() >= deadline:
-                    if late_attempts <= 1:
-                        raise
-                    late_attempts -= 1
-            else:
-                self.preferred = index
-                return Response(body, sent_at)
+                reason = failures.record(index, error)
+            if reason.may_have_happened:
+                request = request._replace(deadline=min(request.deadline, sent_at + retry_window))
+            # The network or the cluster may just be slow.
+            if now() - sent_at >= request.patience:
+                request = request._replace(patience=min(2 * request.patience, MAX_PATIENCE))
+            if now() - sent_at >= request.reply_time:
+                request = request._replace(reply_time=min(2 * request.reply_time, _MAX_REPLY_TIME))
+            # A lock can wait indefinitely, which would hide a wrong address.
+            if timeout > self.timeout and failures.count == 10:
+                logger.warning("waiting for the cluster: %s", reason.args[1])
+            index = self.leave(index)
+            time.sleep(jitter.uniform(0, delay))
+            delay = min(2 * delay, 0.25)
+            if now() >= request.deadline:
+                raise reason
 
-    def is_majority(self, indexes: set[int]) -> bool:
-        return 2 * len(indexes) > len(self.addresses)
+    def leave(self, index: int) -> int:
+        """Returns the node to try after one has failed, which is the next unless one is ready."""
+        self._ready_at[index] = -math.inf
+        ready = (other for other in self._others(index) if self._was_just_ready(other))
+        self.preferred = successor = next(ready, (index + 1) % len(self.addresses))
+        return successor
 
-    def attempt(self, index: int, request: Request, timeout: float) -> JSON:
+    def attempt(self, index: int, request: Request) -> JSON:
         """Sends a request to one node. An error's outcome describes only this attempt."""
-        connection, is_sent = None, False
+        start = now()
+        status, data = self._exchange(index, request)
         try:
-            connection = self._take_idle(index) or self.connect(index, timeout, request.deadline)
-            connection.settimeout(_capped(timeout, request.deadline))
-            # A node can reject a request before it has read all of it, so look for the reason.
-            with contextlib.suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLSyscallError):
-                connection.sendall(self.encode(index, request))
-                is_sent = True
-            with http.client.HTTPResponse(connection) as response:
-                response.begin()
-                body: JSON = json.loads(response.read().decode())
-        except BaseException as cause:
-            # This includes KeyboardInterrupt, or the next request would receive this response.
-            if connection:
-                connection.close()
-            if not isinstance(cause, NETWORK_ERRORS):
-                raise
-            # If the node's host has failed, each idle connection would cost another timeout.
-            self._close_idle(index)
-            raise self.network_error(index, cause, is_sent) from cause
-        if is_sent and not response.will_close:
-            self._idle[index].append(connection)
-        else:
-            connection.close()
-        if response.status != 200 or not isinstance(body, dict):
-            raise response_error(response.status, body)
+            body: JSON = json.loads(data.decode())
+        except ValueError as cause:
+            raise self.network_error(index, cause, True) from cause
+        if status < 500:
+            self.preferred = index
+            if len(request.body or b"") <= _CHUNK_SIZE:
+                self._did_respond(request, now() - start)
+        if status != 200 or not isinstance(body, dict):
+            raise response_error(status, body)
         return body
+
+    def response(
+        self, index: int, sock: socket.socket, request: Request, is_probe: bool = False
+    ) -> http.client.HTTPResponse:
+        """Returns a response whose reads wait for as long as the node is worth waiting for."""
+
+        def on_silence(silence: float, patience: float) -> None:
+            # The reply may have arrived during the probes.
+            problem = self._find_problem(index, request, silence, patience)
+            if problem and not _is_readable(sock):
+                raise problem
+
+        reader = _Reader(sock, request.patience, request.deadline, None if is_probe else on_silence)
+        return http.client.HTTPResponse(cast(socket.socket, reader))
 
     def network_error(self, index: int, cause: Exception, is_sent: bool = False) -> Error:
         message = f"{self.addresses[index]}: {cause}"
@@ -245,8 +284,8 @@ class Transport:
             return PermissionDenied("certificateRejected", message)
         return Unavailable("unreachable", message, is_sent)
 
-    def connect(self, index: int, timeout: float, deadline: float = math.inf) -> socket.socket:
-        address = self.addresses[index]
+    def connect(self, index: int, request: Request) -> socket.socket:
+        address, timeout, deadline = self.addresses[index], request.patience, request.deadline
         sock = self._dial(address, timeout, deadline)
         if address.port and (context := self.credentials.context()):
             sock.settimeout(_capped(timeout, deadline))
@@ -260,6 +299,80 @@ class Transport:
         headers.update(request.headers, **self.credentials.headers())
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         return f"{request.method} {request.path} HTTP/1.1\r\n{lines}\r\n".encode() + body
+
+    def _exchange(self, index: int, request: Request, is_probe: bool = False) -> tuple[int, bytes]:
+        """Returns the status and body of a node's response."""
+        sock, is_sent = None, False
+        try:
+            sock = self._take_idle(index) or self.connect(index, request)
+            # A node can reject a request before it has read all of it, so look for the reason.
+            with contextlib.suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLSyscallError):
+                _send(sock, self.encode(index, request), request.deadline)
+                is_sent = True
+            with self.response(index, sock, request, is_probe) as response:
+                response.begin()
+                body = response.read()
+        except BaseException as cause:
+            # This includes KeyboardInterrupt, or the next request would receive this response.
+            if sock:
+                sock.close()
+            if not isinstance(cause, NETWORK_ERRORS):
+                raise
+            # If the node's host has failed, each idle connection would cost another timeout.
+            self._close_idle(index)
+            raise self.network_error(index, cause, is_sent) from cause
+        if response.status >= 500:
+            # Behind a load balancer, only a new connection can reach another node.
+            self._close_idle(index)
+        if is_sent and not response.will_close and response.status < 500:
+            self._idle[index].append(sock)
+        else:
+            sock.close()
+        return response.status, body
+
+    def _find_problem(
+        self, index: int, request: Request, silence: float, timeout: float
+    ) -> OSError | None:
+        """Returns the reason to leave a node whose reply is late, if there is one."""
+
+        def passes(node: int, path: str) -> bool:
+            probe = Request("GET", path, deadline=request.deadline, patience=timeout)
+            with contextlib.suppress(Error):
+                if now() < request.deadline:
+                    status, body = self._exchange(node, probe, True)
+                    # A probe that a proxy or a connection limit rejects is no reason to leave.
+                    return status < 500 or node == index and b"tooManyConnections" in body
+            return False
+
+        def is_ready(node: int) -> bool:
+            if self._was_just_ready(node):
+                return True
+            start = now()
+            if not passes(node, "/readyz"):
+                return False
+            self._ready_at[node] = now()
+            self._did_respond(request, now() - start)
+            return True
+
+        if is_ready(index):
+            is_overdue = silence >= request.reply_time
+        elif any(map(is_ready, self._others(index))):
+            return ConnectionError("the node isn't ready")
+        else:
+            # A node without a leader will give the reason, and say whether a write had no effect.
+            is_overdue = silence >= _MAX_REPLY_TIME or not passes(index, "/livez")
+        return socket.timeout("timed out") if is_overdue else None
+
+    def _others(self, index: int) -> list[int]:
+        return [*range(index + 1, len(self.addresses)), *range(index)]
+
+    def _was_just_ready(self, index: int) -> bool:
+        return now() - self._ready_at[index] < _MIN_PATIENCE
+
+    def _did_respond(self, request: Request, seconds: float) -> None:
+        # A reply that takes over a second has been waiting for something other than the network.
+        if 3 * seconds < MAX_PATIENCE:
+            self._patience = min(request.patience, max(3 * seconds, _MIN_PATIENCE))
 
     def _dial(self, address: Address, timeout: float, deadline: float) -> socket.socket:
         if address.port is None:
@@ -304,8 +417,49 @@ class Transport:
                 self._idle[index].pop().close()
 
 
+class _Failures:
+    """The failed attempts of one request."""
+
+    def __init__(self, request: Request, node_count: int) -> None:
+        self.count = 0
+        self._is_write = request.method != "GET" and not request.is_read_only
+        self._node_count = node_count
+        self._untrusted = set[int]()
+        self._reason: Error | None = None
+
+    def record(self, index: int, error: Error) -> Error:
+        """Returns the error to report if no retry succeeds, or raises it if none can."""
+        self.count += 1
+        earlier = self._reason
+        was_unknown = bool(earlier and earlier.may_have_happened)
+        error.may_have_happened = self._is_write and _may_have_happened(error, was_unknown)
+        if earlier and was_unknown and error.code in _KEY_REJECTIONS:
+            raise earlier
+        if error.code == "certificateRejected":
+            # A minority of misconfigured nodes is no worse than their failure.
+            self._untrusted.add(index)
+            if self.count >= self._node_count and 2 * len(self._untrusted) > self._node_count:
+                raise error
+        elif not isinstance(error, Unavailable):
+            raise error
+        # A node's answer says more than a socket error.
+        self._reason = earlier if earlier and earlier.details and not error.details else error
+        self._reason.may_have_happened = error.may_have_happened
+        return self._reason
+
+
 def _capped(timeout: float, deadline: float) -> float:
-    return max(min(timeout, deadline - now()), 0.05)
+    # Cutting off the last attempt would make a definite outcome unknown.
+    return max(min(timeout, deadline - now()), _MIN_PATIENCE)
+
+
+def _send(sock: socket.socket, data: bytes, deadline: float) -> None:
+    # The timeout covers a whole call, which a slow link may need for each chunk.
+    for start in range(0, len(data), _CHUNK_SIZE):
+        if start and now() >= deadline:
+            raise socket.timeout("timed out")
+        sock.settimeout(_capped(MAX_PATIENCE, deadline))
+        sock.sendall(data[start : start + _CHUNK_SIZE])
 
 
 def _may_have_happened(error: Error, earlier: bool) -> bool:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import base64
 import urllib.parse
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, Union
 
 Data = Union[str, bytes]
+Duration = Union[float, timedelta]
 JSON = dict[str, Any]
 
 
@@ -21,12 +23,32 @@ class Entry:
     version: int
 
 
-@dataclass(frozen=True)
-class Listing:
-    """The keys with a prefix at one revision, in order."""
+class Listing(Mapping[bytes, Entry]):
+    """A read-only mapping of the keys with a prefix at one revision, in order.
 
-    entries: dict[bytes, Entry]
-    revision: int
+    Lookups accept strings as well as bytes.
+    """
+
+    def __init__(self, entries: dict[bytes, Entry], revision: int) -> None:
+        self._entries = entries
+        self.revision = revision
+
+    @property
+    def entries(self) -> Listing:
+        """The listing itself."""
+        return self
+
+    def __getitem__(self, key: Data) -> Entry:
+        return self._entries[to_bytes(key)]
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._entries)
+
+    def __repr__(self) -> str:
+        return f"Listing({self._entries!r}, revision={self.revision})"
 
 
 @dataclass(frozen=True)
@@ -63,8 +85,12 @@ def decode_entries(entries: Iterable[JSON]) -> dict[bytes, Entry]:
     return {decode(entry["key"]): decode_entry(entry) for entry in entries}
 
 
-def duration(seconds: float) -> str:
-    return f"{round(seconds * 1000)}ms"
+def to_seconds(time: Duration) -> float:
+    return time.total_seconds() if isinstance(time, timedelta) else time
+
+
+def duration(time: Duration) -> str:
+    return f"{round(to_seconds(time) * 1000)}ms"
 
 
 def url(collection: str, *names: Data, **parameters: object) -> str:

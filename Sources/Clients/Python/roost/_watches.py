@@ -10,13 +10,9 @@ import time
 from collections.abc import Generator, ItemsView, Iterator, Mapping, ValuesView
 
 from ._errors import Error, Unavailable, response_error
-from ._transport import CERTIFICATE_ERRORS, NETWORK_ERRORS, Request, Transport, jitter, logger, now
+from ._transactions import Op, run_transaction
+from ._transport import NETWORK_ERRORS, STREAM_REPLY_TIME, Request, Transport, jitter, logger
 from ._values import JSON, Change, Data, Entry, Listing, decode, decode_entries, to_bytes, url
-
-# A node reports its progress every 5 s, so a stream that is silent for this long has failed.
-_IDLE_TIMEOUT = 8
-# The shortest time between two checks that a stream is current.
-_CHECK_INTERVAL = 2
 
 # Some changes, and the revision through which all changes have been delivered.
 Batch = tuple[list[Change], int]
@@ -27,7 +23,13 @@ def list_keys(transport: Transport, prefix: bytes) -> Listing:
     cursor: JSON = {}
     while True:
         path = url("keys", prefix=prefix, values=True, limit=500, **cursor)
-        page = transport.request(Request("GET", path)).body
+        try:
+            page = transport.request(Request("GET", path)).body
+        except Error as error:
+            if error.code != "headersTooLarge":
+                raise
+            # A long key doesn't fit in a URL once it is percent-encoded.
+            return run_transaction(transport, {"then": [Op.list(prefix)]}).results[0].entries
         entries.update(decode_entries(page["keys"]))
         revision = int(cursor.get("revision") or page["revision"])
         if "next" not in page:
@@ -41,39 +43,23 @@ def revision_request(prefix: bytes) -> Request:
 
 
 def _stream(transport: Transport, prefix: bytes, index: int, start: int) -> Iterator[Batch]:
-    """Yields a node's changes, and raises `Error` once it fails or falls behind."""
+    """Yields a node's changes, and raises `Error` once the stream fails."""
     path = url("watch", prefix=prefix, startRevision=start)
+    request = Request("GET", path, reply_time=STREAM_REPLY_TIME)
     try:
-        with transport.connect(index, transport.attempt_timeout) as sock:
-            sock.sendall(transport.encode(index, Request("GET", path)))
-            with http.client.HTTPResponse(sock) as response:
+        with transport.connect(index, request) as sock:
+            sock.sendall(transport.encode(index, request))
+            with transport.response(index, sock, request) as response:
                 response.begin()
                 if response.status != 200:
                     raise response_error(response.status, json.loads(response.read()))
-                sock.settimeout(_IDLE_TIMEOUT)
-                yield from _while_current(transport, prefix, index, _parse(response))
+                yield from _parse(response)
         raise ConnectionError("the watch ended")
     except NETWORK_ERRORS as cause:
         raise transport.network_error(index, cause) from cause
     except Error as error:
         error.may_have_happened = False
         raise
-
-
-def _while_current(
-    transport: Transport, prefix: bytes, index: int, batches: Iterator[Batch]
-) -> Iterator[Batch]:
-    # A node that is cut off from its peers still reports progress, but fails a linearizable
-    # read. Behind a load balancer, that read can reach another node, so a stream that hasn't
-    # advanced must also have the revision that the previous check returned.
-    checked_at, checked_revision, cluster_revision = now(), 0, 0
-    for changes, revision in batches:
-        yield changes, revision
-        if not changes and now() - checked_at >= _CHECK_INTERVAL:
-            if checked_revision == revision < cluster_revision:
-                raise ConnectionError("the node has fallen behind")
-            body = transport.attempt(index, revision_request(prefix), transport.attempt_timeout)
-            checked_at, checked_revision, cluster_revision = now(), revision, body["revision"]
 
 
 def _parse(response: http.client.HTTPResponse) -> Iterator[Batch]:
@@ -104,14 +90,14 @@ def watch(transport: Transport, prefix: bytes, start: int) -> Generator[Change, 
         except Unavailable as error:
             logger.info("resuming the watch of %r: %s", prefix, error)
         except Error as error:
-            if error.code in CERTIFICATE_ERRORS:
+            if error.code == "certificateRejected":
                 untrusted.add(index)
-                if transport.is_majority(untrusted):
+                if 2 * len(untrusted) > len(transport.addresses):
                     raise
             # Revoking a token ends its watches, which can continue if it has been replaced.
             elif headers == transport.credentials.headers():
                 raise
-        index = (index + 1) % len(transport.addresses)
+        index = transport.leave(index)
         time.sleep(jitter.uniform(0, 0.25))
 
 
@@ -130,7 +116,7 @@ class Mirror(Mapping[bytes, Entry]):
         self._changed = threading.Condition()
         self._change_count = 0
         listing = list_keys(transport, prefix)
-        self._entries, self._revision = listing.entries, listing.revision
+        self._entries, self._revision = dict(listing), listing.revision
         try:
             threading.Thread(target=self._follow, name="roost mirror", daemon=True).start()
         except BaseException:
@@ -147,15 +133,15 @@ class Mirror(Mapping[bytes, Entry]):
             return len(self._entries)
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self.snapshot().entries)
+        return iter(self.snapshot())
 
     def items(self) -> ItemsView[bytes, Entry]:
         """Returns the keys and entries of a snapshot."""
-        return self.snapshot().entries.items()
+        return self.snapshot().items()
 
     def values(self) -> ValuesView[Entry]:
         """Returns the entries of a snapshot."""
-        return self.snapshot().entries.values()
+        return self.snapshot().values()
 
     def snapshot(self) -> Listing:
         """Returns a copy of the contents, for reading several keys at the same revision."""
@@ -215,8 +201,8 @@ class Mirror(Mapping[bytes, Entry]):
 
     def _replace(self, listing: Listing) -> None:
         with self._changed:
-            self._change_count += listing.entries != self._entries
-            self._entries, self._revision = listing.entries, listing.revision
+            self._change_count += listing != self._entries
+            self._entries, self._revision = dict(listing), listing.revision
             self._changed.notify_all()
 
     def _apply(self, changes: list[Change], revision: int) -> None:
