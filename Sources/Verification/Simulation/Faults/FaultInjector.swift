@@ -380,8 +380,8 @@ final class FaultInjector {
       let writtenSectors = stride(from: 0, through: last, by: sector).filter { start in
         bytes[start..<min(start + sector, byteCount)].contains { $0 != 0 }
       }
-      let offset =
-        writtenSectors[writtenSectors.count - 1 - Int(random.below(4))] + Int(random.below(24))
+      let index = max(writtenSectors.count - 1 - Int(random.below(4)), 0)
+      let offset = writtenSectors[index] + Int(random.below(24))
       try? node.disk.corrupt(name, offset..<offset + 1) { $0 ^ 1 << UInt8(random.below(8)) }
       cluster.trace(
         "node \(node.id)",
