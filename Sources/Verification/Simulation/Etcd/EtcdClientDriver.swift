@@ -283,17 +283,15 @@ final class EtcdClientDriver: TextClientDriver {
     if usesLease, text.hasSuffix("lease not found") { return observeLease(exists: false) }
     // History is short in most runs, so it can even be compacted between the pages of a range.
     if isRange, text.hasSuffix("has been compacted") { return }
-    let isAtCapacity = cluster.checker.lastCapacityErrorTime > call.startedAt
-    // With small limits, the deduplication table can fill up at any time.
-    if text.hasSuffix("too many requests") {
-      recordProgress(of: call, isComplete: isAtCapacity)
-      return failConnection(text)
-    }
     // A disk can be full until the faults end, and the quota model checks the other rejections.
     let mayBeFull = !call.mustSucceed || cluster.checker.quotas.rejectionCount > 0
-    if mayBeFull, text.hasSuffix("space exceeded") {
+    // With small limits, the deduplication table can fill up at any time.
+    if text.hasSuffix("too many requests") || mayBeFull && text.hasSuffix("space exceeded") {
+      let isAtCapacity = cluster.checker.lastCapacityErrorTime > call.startedAt
       recordProgress(of: call, isComplete: isAtCapacity)
-      return failConnection(text)
+      // A full cluster is no reason to leave a healthy node.
+      if !isAtCapacity { failConnection(text) }
+      return
     }
     report("received unexpected error '\(text)'")
   }
