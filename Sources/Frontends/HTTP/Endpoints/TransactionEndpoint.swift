@@ -141,7 +141,7 @@ private struct TransactionStep {
 
   func syntaxError(_ message: String) -> HTTPError {
     var excerpt: [UInt8] = []
-    json.encode(into: &excerpt) { JSON.escape($0.utf8.prefix(200), into: &$1) }
+    json.encode(into: &excerpt) { JSON.escape($0.utf8Span.span.extracting(first: 200), into: &$1) }
     let text = String(decoding: excerpt.prefix(200), as: UTF8.self)
     return HTTPError(
       .badRequest,

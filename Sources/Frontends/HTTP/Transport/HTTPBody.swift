@@ -26,7 +26,7 @@ struct HTTPBody: Equatable, Sendable {
     json.encode(into: &bytes) { text, output in
       let count = text.utf8.count
       guard count > 32, !fragments.isEmpty || output.count + count > Self.sliceByteCount else {
-        return JSON.escape(text.utf8, into: &output)
+        return JSON.escape(text, into: &output)
       }
       fragments.append(Fragment(bytes: output))
       fragments.append(Fragment(bytes: Array(text.utf8), needsEscaping: true))
@@ -72,8 +72,8 @@ struct HTTPBodyQueue: Sendable {
     while !outbox.isFull, !budget.isExhausted, let fragment = fragments.first {
       let slice = fragment.bytes[offset...].prefix(HTTPBody.sliceByteCount)
       if fragment.needsEscaping {
-        outbox.append { JSON.escape(slice, into: &$0) }
-        budget.charge(bytes: 16 * slice.count)
+        outbox.append { JSON.escape(slice.span, into: &$0) }
+        budget.charge(bytes: 4 * slice.count)
       } else {
         outbox.append { $0 += slice }
       }

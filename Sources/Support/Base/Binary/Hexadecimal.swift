@@ -1,8 +1,14 @@
 extension [UInt8] {
   /// Appends a byte as two hexadecimal digits.
   mutating func append(hexadecimal byte: UInt8) {
-    for digit in [byte >> 4, byte & 15] { append(digit < 10 ? 48 + digit : 87 + digit) }
+    append((byte >> 4).hexadecimalDigit)
+    append(byte.hexadecimalDigit)
   }
+}
+
+extension UInt8 {
+  /// The lowercase ASCII digit for the low four bits.
+  var hexadecimalDigit: UInt8 { self & 15 + (self & 15 < 10 ? 48 : 87) }
 }
 
 extension String {

@@ -49,6 +49,7 @@ extension Span<UInt8> {
   }
 
   /// Consumes a one-byte enum case, using `field` to identify an unknown one in the error.
+  @inlinable
   package mutating func readCase<Value: RawRepresentable<UInt8>>(
     _ field: String
   ) throws(WireError) -> Value {

@@ -22,11 +22,17 @@ package enum JSON: Equatable, Sendable {
     }
   }
 
+  // A generic function wouldn't be specialized for the other modules.
+  package static func number(_ value: Int) -> JSON { .number(text: String(value)) }
+  package static func number(_ value: UInt64) -> JSON { .number(text: String(value)) }
   package static func number(_ value: some BinaryInteger) -> JSON { .number(text: String(value)) }
 
   /// Creates an object, omitting members whose value is `nil`.
   package static func members(_ members: (name: String, value: JSON?)...) -> JSON {
-    .object(members.compactMap { name, value in value.map { Member(name, $0) } })
+    var present: [Member] = []
+    present.reserveCapacity(members.count)
+    for case (let name, let value?) in members { present.append(Member(name, value)) }
+    return .object(present)
   }
 
   /// Converts nanoseconds to a decimal number of seconds without losing precision.
@@ -36,7 +42,7 @@ package enum JSON: Equatable, Sendable {
 
   /// Creates a string if `bytes` is valid UTF-8, and otherwise `{"base64":"..."}`.
   package init(bytes: [UInt8]) {
-    if let text = String(validating: bytes, as: UTF8.self) {
+    if let text = String(validatingUTF8: bytes.span) {
       self = .string(text)
     } else {
       self = .object([Member("base64", .string(Base64.encode(bytes)))])
@@ -101,6 +107,7 @@ extension Int64 {
 
 extension UInt64 {
   /// Parses 1 to 20 ASCII digits, or returns `nil` on overflow or any other character.
+  @inlinable
   package init?(digits: some Collection<UInt8>) {
     guard !digits.isEmpty, digits.count <= 20 else { return nil }
     var number: UInt64 = 0
@@ -126,7 +133,7 @@ extension JSON {
   }
 
   package func encode(into output: inout [UInt8]) {
-    encode(into: &output) { Self.escape($0.utf8, into: &$1) }
+    encode(into: &output) { Self.escape($0, into: &$1) }
   }
 
   /// Appends the value, calling `appendContents` to write what is between each pair of quotes.
@@ -137,7 +144,7 @@ extension JSON {
     switch self {
     case .null: output += "null".utf8
     case .bool(let isTrue): output += (isTrue ? "true" : "false").utf8
-    case .number(let text): output += text.utf8
+    case .number(let text): output.append(contentsOf: text.utf8Span.span)
     case .string(let text):
       output.append(UInt8(ascii: "\""))
       appendContents(text, &output)
@@ -161,33 +168,77 @@ extension JSON {
     }
   }
 
-  /// Returns the number of bytes that ``escape(_:into:)`` appends for `text`.
+  /// Returns the number of bytes in `text` once it is escaped.
   package static func escapedByteCount(of text: [UInt8]) -> Int {
     var count = text.count
-    for byte in text {
-      if byte == 34 || byte == 92 || byte == 9 || byte == 10 || byte == 13 {
-        count &+= 1
-      } else if byte < 32 {
-        count &+= 5
-      }
+    var rest = text.span
+    while case let plainCount = plainByteCount(atStartOf: rest), plainCount < rest.count {
+      count += shortEscape(of: rest[plainCount]) == nil ? 5 : 1
+      rest = rest.extracting(droppingFirst: plainCount + 1)
     }
     return count
   }
 
+  package static func escape(_ text: String, into output: inout [UInt8]) {
+    escape(text.utf8Span.span, into: &output)
+  }
+
   /// Appends UTF-8 text with the escapes that a JSON string requires.
-  package static func escape(_ text: some Sequence<UInt8>, into output: inout [UInt8]) {
-    for byte in text {
-      switch byte {
-      case UInt8(ascii: "\""): output += #"\""#.utf8
-      case UInt8(ascii: "\\"): output += #"\\"#.utf8
-      case UInt8(ascii: "\n"): output += #"\n"#.utf8
-      case UInt8(ascii: "\r"): output += #"\r"#.utf8
-      case UInt8(ascii: "\t"): output += #"\t"#.utf8
-      case ..<32:
-        output += #"\u00"#.utf8
-        output.append(hexadecimal: byte)
-      default: output.append(byte)
+  package static func escape(_ text: borrowing Span<UInt8>, into output: inout [UInt8]) {
+    let plainCount = plainByteCount(atStartOf: text)
+    output.append(contentsOf: text.extracting(first: plainCount))
+    // Text that has one escape tends to have many, so copying the runs between them would be slower.
+    let sliceByteCount = 256
+    for start in stride(from: plainCount, to: text.count, by: sliceByteCount) {
+      let end = min(start + sliceByteCount, text.count)
+      output.append(addingCapacity: 6 * (end - start)) { buffer in
+        for index in start..<end {
+          let byte = text[index]
+          if isPlain(byte) {
+            buffer.append(byte)
+          } else if let letter = shortEscape(of: byte) {
+            buffer.append(UInt8(ascii: "\\"))
+            buffer.append(letter)
+          } else {
+            for character in #"\u00"#.utf8 { buffer.append(character) }
+            buffer.append((byte >> 4).hexadecimalDigit)
+            buffer.append(byte.hexadecimalDigit)
+          }
+        }
       }
+    }
+  }
+
+  /// Returns the number of leading bytes that stand for themselves in a JSON string.
+  static func plainByteCount(atStartOf text: borrowing Span<UInt8>) -> Int {
+    let ones: UInt64 = 0x0101_0101_0101_0101
+    var rest = text.extracting(...)
+    var count = 0
+    while rest.count >= 8, let word = try? rest.read(UInt64.self) {
+      // A subtraction sets the top bit of the first ASCII byte that is below the subtrahend.
+      let controls = word &- ones &* 32
+      let quotes = (word ^ (ones &* 34)) &- ones
+      let backslashes = (word ^ (ones &* 92)) &- ones
+      let matches = (controls | quotes | backslashes) & ~word & (ones &* 128)
+      guard matches == 0 else { return count + matches.trailingZeroBitCount / 8 }
+      count += 8
+    }
+    while count < text.count, isPlain(text[count]) { count += 1 }
+    return count
+  }
+
+  private static func isPlain(_ byte: UInt8) -> Bool {
+    byte >= 32 && byte != UInt8(ascii: "\"") && byte != UInt8(ascii: "\\")
+  }
+
+  /// Returns the character that follows the backslash, or `nil` if the byte needs a Unicode escape.
+  private static func shortEscape(of byte: UInt8) -> UInt8? {
+    switch byte {
+    case UInt8(ascii: "\""), UInt8(ascii: "\\"): byte
+    case UInt8(ascii: "\n"): UInt8(ascii: "n")
+    case UInt8(ascii: "\r"): UInt8(ascii: "r")
+    case UInt8(ascii: "\t"): UInt8(ascii: "t")
+    default: nil
     }
   }
 }

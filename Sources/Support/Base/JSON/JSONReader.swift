@@ -160,20 +160,17 @@ private struct JSONReader {
 
   private mutating func parseString() throws(JSONError) -> String {
     position += 1
-    // Most strings are ASCII without escapes, and need neither a buffer nor validation.
+    // Most strings have no escapes, and need no buffer.
     let start = position
-    while let byte = next, (32..<128).contains(byte), byte != 34, byte != 92 { position += 1 }
+    position += JSON.plainByteCount(atStartOf: bytes.span.extracting(droppingFirst: start))
     let plain = bytes[start..<position]
-    if consumeIfPresent("\"") { return String(decoding: plain, as: UTF8.self) }
+    if consumeIfPresent("\"") { return try validate(plain) }
     var result = Array(plain)
     while let byte = next {
       switch byte {
       case UInt8(ascii: "\""):
         position += 1
-        guard let text = String(validating: result, as: UTF8.self) else {
-          throw failure("invalid UTF-8 in string")
-        }
-        return text
+        return try validate(result[...])
       case UInt8(ascii: "\\"):
         position += 1
         try parseEscape(into: &result)
@@ -184,6 +181,13 @@ private struct JSONReader {
       }
     }
     throw failure("unterminated string")
+  }
+
+  private func validate(_ contents: ArraySlice<UInt8>) throws(JSONError) -> String {
+    guard let text = String(validatingUTF8: contents.span) else {
+      throw failure("invalid UTF-8 in string")
+    }
+    return text
   }
 
   private mutating func parseEscape(into result: inout [UInt8]) throws(JSONError) {
@@ -237,5 +241,13 @@ extension UInt8 {
     case 97...102: self = digit - 87
     default: return nil
     }
+  }
+}
+
+extension String {
+  /// Copies valid UTF-8, without the unspecialized generic code of `init(validating:as:)`.
+  init?(validatingUTF8 bytes: borrowing Span<UInt8>) {
+    guard let text = try? UTF8Span(validating: bytes.extracting(...)) else { return nil }
+    self.init(copying: text)
   }
 }

@@ -79,7 +79,11 @@ struct Rows {
     case .table:
       if table.count < Self.maxTableRows { table.append(row) }
       return
-    case .tsv: buffer += row.map(\.rawText).joined(separator: "\t").utf8
+    case .tsv:
+      for (column, field) in row.enumerated() {
+        if column > 0 { buffer.append(UInt8(ascii: "\t")) }
+        buffer += field.rawText.utf8
+      }
     case .name: buffer += (row.first?.rawText ?? "").utf8
     case .json:
       if count > 1 { buffer.append(UInt8(ascii: ",")) }
@@ -112,31 +116,40 @@ struct Rows {
   private func printTable() {
     guard !table.isEmpty else { return }
     let style = Style.standardOutput
+    let width = Process.outputIsTerminal ? Process.terminalWidth : .max
     let rows = table.map { $0.map(\.displayText) }
+    func length(_ cell: String) -> Int {
+      // Counting characters is slow for a large value.
+      cell.utf8.allSatisfy { $0 < 0x80 } ? cell.utf8.count : cell.count
+    }
     let fullRows = table.indices.filter { table[$0].count == headers.count }
     let isNumber = headers.indices.map { column in fullRows.contains { table[$0][column].isNumber }
     }
     let widths = headers.indices.map { column in
       let cells = rows.filter { column < $0.count - 1 || $0.count == headers.count }
-      return max(headers[column].count, cells.map { $0[column].count }.max() ?? 0)
+      return max(headers[column].count, cells.map { length($0[column]) }.max() ?? 0)
     }
-    let width = Process.outputIsTerminal ? Process.terminalWidth : .max
     func line(_ cells: [String]) -> String {
       var text = ""
       for (column, cell) in cells.enumerated() {
-        let padding = String(repeating: " ", count: max(0, widths[column] - cell.count))
         let isRightAligned = isNumber[column] && cells.count == headers.count
+        let isPadded = isRightAligned || column < cells.count - 1
+        let gap = isPadded ? max(0, widths[column] - length(cell)) : 0
+        let padding = String(
+          decoding: Array(repeating: UInt8(ascii: " "), count: gap),
+          as: UTF8.self
+        )
         text += (column > 0 ? "  " : "") + (isRightAligned ? padding + cell : cell + padding)
       }
       while text.last == " " { text.removeLast() }
       let ellipsis = Process.supportsUTF8 ? "…" : "~"
-      return text.count > width ? text.prefix(width - 1) + ellipsis : text
+      return length(text) > width ? text.prefix(width - 1) + ellipsis : text
     }
     var lines = [style(.dim, line(headers))]
     lines += rows.map { row in
       let text = line(row)
       // Highlight the leader.
-      guard let range = text.firstRange(of: "  leader ") else { return text }
+      guard style.isEnabled, let range = text.firstRange(of: "  leader ") else { return text }
       let leader = "  " + style(.bold, "leader") + " "
       return text[..<range.lowerBound] + leader + text[range.upperBound...]
     }
