@@ -82,6 +82,40 @@ import Testing
     #expect(try store.claim(wait: 0).code == .lockBusy)
   }
 
+  @Test(arguments: 0..<UInt64(4)) func cursorsDoNotAffectResults(seed: UInt64) throws {
+    var random = SplitMix64(seed: seed)
+    var limits = StateLimits()
+    limits.claimKeys = seed % 2 == 0 ? 20 : 200
+    var cached = Driver(limits: limits)
+    let session = try cached.openSession(id: 1)
+    var uncached = cached
+    for sequence in 1...UInt64(600) {
+      func key() -> [UInt8] {
+        Array("q/\(random.below(90))\(random.chance(1, in: 30) ? "/" : "")".utf8)
+      }
+      let target = Acquire.Target(Self.prefix, .claim)
+      let lastToken = cached.state.locks.lastToken
+      let command: Command
+      switch random.below(20) {
+      case 0:
+        let puts = (0..<random.below(60)).map { _ in Operation.put(Put(key: key(), value: [])) }
+        command = .operation(.transaction(TransactionOperation(then: puts)))
+      case 1...3: command = .operation(.delete(Delete(key: key())))
+      case 4: command = .acquire(Acquire([Acquire.Target(key())], owner: sequence))
+      case 5...10: command = .release(Release(token: random.below(lastToken + 1), name: []))
+      case 11: command = .acquire(Acquire([target], owner: sequence, wait: .max))
+      default: command = .acquire(Acquire([target], owner: sequence))
+      }
+      uncached.state.locks.claimCursors = ClaimCursors()
+      let id = requestID(session, sequence, acked: sequence)
+      let replies = [try cached.apply(id, command), try uncached.apply(id, command)]
+      try #require(
+        replies[0] == replies[1] && cached.output.eventBytes == uncached.output.eventBytes
+      )
+    }
+    #expect(cached.state.locks.lastToken > 40)
+  }
+
   @Test func largeTransactionUnlocksAndWakesWaiterOnlyIfItCommits() throws {
     var store = try Store()
     try store.enqueue([1])

@@ -95,7 +95,13 @@ import Testing
     _ = try driver.apply(requestID(session, 2), .release(Release(token: 1)))
     var (locks, steps) = (driver.state.locks, 1)
     let sessions = driver.state.sessions
-    let granted = locks.grantWaiters(&pending, steps: &steps, at: driver.time, sessions: sessions)
+    let granted = locks.grantWaiters(
+      &pending,
+      steps: &steps,
+      at: driver.time,
+      sessions: sessions,
+      keyspace: MVCCStore()
+    )
     #expect(granted.isEmpty && pending.isEmpty)
   }
 

@@ -101,6 +101,7 @@ struct LockTable: Sendable {
   var lastToken: UInt64
   /// The number of claims that are waiting for a key, which isn't stored in snapshots.
   var claimWaiterCount = 0
+  var claimCursors = ClaimCursors()
 
   init(lastToken: UInt64 = 0) {
     locks = SlotTable(kind: 0)
@@ -324,12 +325,14 @@ struct LockTable: Sendable {
   ///   - time: The cluster time.
   ///   - sessions: The session table. A closed or expired session's request is never granted, and
   ///     blocks its queues until the session is cleaned up.
+  ///   - keyspace: The keys, which can be claimed once their locks are removed.
   /// - Returns: The slots of the granted requests, in order.
   mutating func grantWaiters(
     _ pendingLocks: inout [UInt32],
     steps: inout Int,
     at time: UInt64,
-    sessions: borrowing SlotTable<Session>
+    sessions: borrowing SlotTable<Session>,
+    keyspace: borrowing MVCCStore
   ) -> [UInt32] {
     var granted: [UInt32] = []
     while let lock = pendingLocks.last {
@@ -356,17 +359,22 @@ struct LockTable: Sendable {
         }
       } else {
         pendingLocks.removeLast()
-        removeIfUnused(lock, at: time)
+        removeIfUnused(lock, at: time, keyspace)
       }
     }
     return granted
   }
 
-  private mutating func removeIfUnused(_ slot: UInt32, at time: UInt64) {
+  private mutating func removeIfUnused(
+    _ slot: UInt32,
+    at time: UInt64,
+    _ keyspace: borrowing MVCCStore
+  ) {
     guard let lock = locks[slot], lock.holders.count == 0, lock.waiters.count == 0,
       lock.lockDelayDeadline <= time, lock.delayUser == nil
     else { return }
     names.remove(lock.name.span)
+    claimCursors.didRemoveLock(named: lock.name, in: keyspace)
     locks.remove(slot)
   }
 

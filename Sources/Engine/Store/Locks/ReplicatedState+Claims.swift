@@ -141,20 +141,19 @@ extension ReplicatedState {
     under prefix: [UInt8],
     after lastKey: [UInt8]? = nil
   ) -> [UInt8]? {
-    var liveCount = 0
-    var candidate: [UInt8]?
     let start = (lastKey ?? prefix) + [0]
-    keyspace.tree.visit(from: start.span, to: KeyRange(prefix: prefix).end, liveOnly: true) {
-      record in
-      liveCount += 1
-      if record.keyByteCount <= CommandLimits.lockNameByteCount, case let key = record.key,
-        locks.lock(named: key) == nil, !key[prefix.count...].contains(UInt8(ascii: "/"))
-      {
-        candidate = key
-      }
-      return candidate == nil && liveCount < limits.claimKeys
+    let end = KeyRange(prefix: prefix).end
+    var cursor = locks.claimCursors.take(for: prefix, after: keyspace.changes)
+    if cursor.position.lexicographicallyPrecedes(start) { cursor = .init(position: start) }
+    let candidate = advance(&cursor, under: prefix, to: end)
+    let skippedCount = keyspace.tree.liveCount(from: prefix.span, to: cursor.position)
+    if skippedCount >= ClaimCursors.minSkippedCount {
+      locks.claimCursors.store(cursor, for: prefix)
     }
-    stepsLeft -= liveCount / 4
+    // The limit and the charge are those of a search without a cursor, which every member agrees on.
+    let count = keyspace.tree.liveCount(from: start.span, to: candidate.map { $0 + [0] } ?? end)
+    stepsLeft -= min(count, limits.claimKeys) / 4
+    guard count <= limits.claimKeys else { return nil }
     guard let candidate, let dueTime = KeyStamp.dueTime(of: candidate[prefix.count...]),
       dueTime > time.rawValue,
       // No delay is this long, but a salvage that lost the cluster time sets the clock back.
@@ -164,6 +163,33 @@ extension ReplicatedState {
       scheduleClaims(in: queue, after: dueTime - time.rawValue)
     }
     return nil
+  }
+
+  /// Moves a cursor past unavailable keys, and returns the first other one that is within reach.
+  private func advance(
+    _ cursor: inout ClaimCursors.Cursor,
+    under prefix: [UInt8],
+    to end: [UInt8]?
+  ) -> [UInt8]? {
+    while let key = cursor.gaps.first {
+      if locks.lock(named: key) == nil, keyspace.find(key.span) != nil { return key }
+      cursor.gaps.removeFirst()
+    }
+    var visitedCount = 0
+    var last: KeyRecord?
+    var candidate: [UInt8]?
+    keyspace.tree.visit(from: cursor.position.span, to: end, liveOnly: true) { record in
+      visitedCount += 1
+      last = record
+      if record.keyByteCount <= CommandLimits.lockNameByteCount, case let key = record.key,
+        locks.lock(named: key) == nil, !key[prefix.count...].contains(UInt8(ascii: "/"))
+      {
+        candidate = key
+      }
+      return candidate == nil && visitedCount < limits.claimKeys
+    }
+    if let last { cursor.position = last.key }
+    return candidate
   }
 
   private mutating func scheduleClaims(in queue: UInt32, after delay: UInt64) {

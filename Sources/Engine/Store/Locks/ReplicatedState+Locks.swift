@@ -351,7 +351,8 @@ extension ReplicatedState {
       &pendingLocks,
       steps: &stepsLeft,
       at: time.rawValue,
-      sessions: sessions
+      sessions: sessions,
+      keyspace: keyspace
     )
     for requestSlot in granted {
       let token = locks.lockRequests[requestSlot]?.token ?? 0
