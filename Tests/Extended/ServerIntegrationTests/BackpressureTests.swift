@@ -245,7 +245,8 @@ import Testing
     func acquires(_ sequences: ClosedRange<UInt64>, _ mode: Acquire.Mode) -> [UInt8] {
       sequences.flatMap { number -> [UInt8] in
         let sequence = SequenceNumber(number)
-        let command = Command.acquire(Acquire([Acquire.Target([97], mode)], owner: number, wait: 0))
+        // Only an owner that holds a lock causes a search.
+        let command = Command.acquire(Acquire([Acquire.Target([97], mode)], owner: 1, wait: 0))
         let request = Request(
           .session(opened.session, sequence, firstIncomplete: sequence),
           command

@@ -228,7 +228,7 @@ extension ReplicatedState {
       requests += 1
     }
     #expect(locks.waiterIndex.count == waiting && locks.requestIndex.count == requests)
-    #expect(locks.grants.count == granted)
+    #expect(locks.grants.count == granted && locks.holderIndex.count == granted)
     for slot in 0..<UInt32(locks.locks.slotCount) {
       guard let lock = locks.locks[slot] else { continue }
       let modes = modes(of: lock.holders)

@@ -31,6 +31,28 @@ extension LockTable {
     let parent: UInt64
   }
 
+  /// Returns `false` if nobody needs a grant that encloses the request, so that it can't deadlock.
+  ///
+  /// Unlike the searches, this doesn't visit the targets' holders, of which there can be many.
+  func mayDeadlock(_ targets: [Acquire.Target], of requester: Requester) -> Bool {
+    var remainingVisits = 16
+    var enclosing = grantSlots(of: requester, limit: remainingVisits)
+    if let parent = findRequest(withToken: requester.parent) { enclosing.append(parent) }
+    while let slot = enclosing.popLast() {
+      for entrySlot in entrySlots(slot) {
+        remainingVisits -= 1
+        let isNeeded = locks.withElement(entries.withElement(entrySlot) { $0.lock }) { lock in
+          let name = lock.name
+          return lock.waiters.count > 0 || targets.contains { $0.name == name }
+        }
+        if isNeeded || remainingVisits == 0 { return true }
+      }
+      let token = lockRequests.withElement(slot) { $0.parent }
+      if let parent = findRequest(withToken: token) { enclosing.append(parent) }
+    }
+    return false
+  }
+
   /// Returns the name of the first target that the requester's own grants make unavailable.
   func findHeldTarget(_ targets: [Acquire.Target], of requester: Requester) -> [UInt8]? {
     var remainingVisits = Self.maxDeadlockVisits

@@ -28,20 +28,45 @@ extension LockTable {
     requestIndex.remove(Self.requestKey(request.session, request.sequence).span)
   }
 
-  // MARK: Waiting requests
+  // MARK: Requests by owner
 
-  private static func waiterKey(_ request: LockRequest, _ slot: UInt32) -> [UInt8] {
-    request.session.bigEndianBytes + request.owner.bigEndianBytes + UInt64(slot).bigEndianBytes
+  private static func ownerKey(_ request: LockRequest, _ slot: UInt32) -> [UInt8] {
+    var key: [UInt8] = []
+    key.reserveCapacity(20)
+    key.append(littleEndian: request.session.byteSwapped)
+    key.append(littleEndian: request.owner.byteSwapped)
+    key.append(littleEndian: slot.byteSwapped)
+    return key
   }
 
   mutating func indexWaiter(of slot: UInt32) {
     guard let request = lockRequests[slot] else { return }
-    waiterIndex.setSlot(slot, forKey: Self.waiterKey(request, slot))
+    waiterIndex.setSlot(slot, forKey: Self.ownerKey(request, slot))
   }
 
   mutating func unindexWaiter(of slot: UInt32) {
     guard let request = lockRequests[slot] else { return }
-    waiterIndex.remove(Self.waiterKey(request, slot).span)
+    waiterIndex.remove(Self.ownerKey(request, slot).span)
+  }
+
+  mutating func indexHolder(of slot: UInt32) {
+    guard let request = lockRequests[slot] else { return }
+    holderIndex.setSlot(slot, forKey: Self.ownerKey(request, slot))
+  }
+
+  mutating func unindexHolder(_ request: LockRequest, in slot: UInt32) {
+    holderIndex.remove(Self.ownerKey(request, slot).span)
+  }
+
+  /// Returns the slots of up to `limit` grants that have the requester's session and owner.
+  func grantSlots(of requester: Requester, limit: Int) -> [UInt32] {
+    let prefix = requester.session.bigEndianBytes + requester.owner.bigEndianBytes
+    var slots: [UInt32] = []
+    holderIndex.visit(from: prefix.span, to: KeyRange(prefix: prefix).end) { record in
+      slots.append(UInt32(record.created))
+      return slots.count < limit
+    }
+    return slots
   }
 
   // MARK: Nested requests
@@ -116,10 +141,11 @@ extension LockTable {
   /// Adds a lock request from a snapshot to the indexes.
   mutating func indexRestoredRequest(_ request: LockRequest, in slot: UInt32) {
     if request.isWaiting {
-      waiterIndex.setSlot(slot, forKey: Self.waiterKey(request, slot))
+      waiterIndex.setSlot(slot, forKey: Self.ownerKey(request, slot))
       claimWaiterCount += entrySlots(slot).count { entries[$0]?.mode == .claim }
     } else {
       grants.setSlot(slot, forKey: request.token.bigEndianBytes)
+      holderIndex.setSlot(slot, forKey: Self.ownerKey(request, slot))
     }
     indexChild(request, in: slot)
     indexRequest(request, in: slot)

@@ -93,6 +93,8 @@ struct LockTable: Sendable {
   var requestIndex = RecordTree()
   /// An index of the currently waiting requests, keyed by session, owner, and slot.
   var waiterIndex = RecordTree()
+  /// An index of the granted requests, keyed by session, owner, and slot.
+  var holderIndex = RecordTree()
   /// An index of the requests that have a parent, keyed by the parent's token and slot.
   var childIndex = RecordTree()
   /// A map from key prefixes to the names of the locks that guard them.
@@ -233,6 +235,7 @@ struct LockTable: Sendable {
       locks.update(lock) { $0.holders = holders }
     }
     grants.setSlot(requestSlot, forKey: token.bigEndianBytes)
+    indexHolder(of: requestSlot)
     if wasWaiting { unindexWaiter(of: requestSlot) }
     return token
   }
@@ -298,7 +301,10 @@ struct LockTable: Sendable {
   mutating func removeEmptyRequest(_ requestSlot: UInt32) {
     if lockRequests[requestSlot]?.isWaiting == true { unindexWaiter(of: requestSlot) }
     guard let removed = lockRequests.remove(requestSlot) else { return }
-    if !removed.isWaiting { grants.remove(removed.token.bigEndianBytes.span) }
+    if !removed.isWaiting {
+      grants.remove(removed.token.bigEndianBytes.span)
+      unindexHolder(removed, in: requestSlot)
+    }
     unindexChild(removed, in: requestSlot)
     unindexRequest(removed)
   }

@@ -83,12 +83,15 @@ extension ReplicatedState {
     of requester: LockTable.Requester,
     by caller: Caller
   ) throws(Failure) {
-    commandWork.charge(steps: 2 * min(locks.lockRequests.count, LockTable.maxDeadlockVisits))
-    if let name = locks.findHeldTarget(acquire.targets, of: requester) {
-      throw Failure(.lockAlreadyHeld, bytes: name)
+    let mayDeadlock = locks.mayDeadlock(acquire.targets, of: requester)
+    if mayDeadlock {
+      commandWork.charge(steps: 2 * min(locks.lockRequests.count, LockTable.maxDeadlockVisits))
+      if let name = locks.findHeldTarget(acquire.targets, of: requester) {
+        throw Failure(.lockAlreadyHeld, bytes: name)
+      }
     }
     guard acquire.wait > 0 else { throw Failure(.lockBusy, bytes: acquire.targets[0].name) }
-    if let cycle = locks.findDeadlock(acquire.targets, of: requester) {
+    if mayDeadlock, let cycle = locks.findDeadlock(acquire.targets, of: requester) {
       throw Failure(.deadlock, bytes: encoded(cycle, for: caller.principal))
     }
   }
