@@ -34,9 +34,10 @@ package struct ClientMachine: Sendable {
   var lastWatchID: UInt64 = 0
   /// The grants that the application holds, in the order in which they will be checked.
   var heldGrants: [HeldGrant] = []
-  /// The leases being kept alive, sorted by ID.
-  var leases: [LeaseKeepAliveState] = []
-  var leaseRenewalAt = Instant.distantFuture
+  /// The leases being kept alive, keyed by ID.
+  var leases: [UInt64: LeaseKeepAliveState] = [:]
+  /// The leases' next renewals, including those of leases that have since been removed.
+  var leaseRenewals = Heap<[LeaseRenewal]>()
   var isLeaseRenewalRejected = false
   var preferredIndex: Int { didSet { candidateIndex = nil } }
   /// The endpoint that becomes the preferred one as soon as its node responds.
@@ -143,7 +144,7 @@ package struct ClientMachine: Sendable {
     session = .none
     watches = []
     heldGrants = []
-    leases = []
+    leases = [:]
     candidateIndex = nil
     for id in calls.ids { finish(id, .closed, now: now, into: &effects) }
     for index in endpoints.indices {
@@ -164,7 +165,7 @@ package struct ClientMachine: Sendable {
       deadline = min(deadline, call.retryAt)
     }
     if let first = pausedWatches.first { deadline = min(deadline, first.until) }
-    deadline = min(deadline, leaseRenewalAt)
+    deadline = min(deadline, leaseRenewals.first?.time ?? .distantFuture)
     for index in endpoints.indices {
       let endpoint = endpoints[index]
       deadline = min(deadline, endpoint.deadline(settings, canFailOver: endpoints.count > 1))

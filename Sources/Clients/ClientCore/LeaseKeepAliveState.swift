@@ -3,12 +3,20 @@ import RoostWire
 
 /// A lease that the client renews automatically.
 struct LeaseKeepAliveState: Sendable {
-  let id: UInt64
   let ttl: Duration
-  var renewAt: Instant
+  /// The time of the next renewal, or `nil` while one is in flight.
+  var renewAt: Instant?
   /// The local time until which the lease is known to be valid, or `nil` before the first renewal.
   var validUntil: Instant?
-  var isBeingRenewed = false
+}
+
+struct LeaseRenewal: Comparable, Sendable {
+  let time: Instant
+  let lease: UInt64
+
+  static func < (left: Self, right: Self) -> Bool {
+    (left.time, left.lease) < (right.time, right.lease)
+  }
 }
 
 /// Batched background renewal of leases.
@@ -20,29 +28,24 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard leaseIndex(ofLease: id) == nil else { return }
-    let index = leases.firstIndex { $0.id > id } ?? leases.count
+    guard leases[id] == nil else { return }
+    leases[id] = LeaseKeepAliveState(ttl: ttl)
     // The lease's remaining TTL is unknown, so renew it immediately.
-    leases.insert(LeaseKeepAliveState(id: id, ttl: ttl, renewAt: now), at: index)
-    leaseRenewalAt = min(leaseRenewalAt, now)
+    scheduleRenewal(of: id, at: now)
     advance(now: now, into: &effects)
   }
 
   /// Stops renewing a lease, allowing it to expire.
   package mutating func stopLeaseKeepAlive(_ id: UInt64) {
-    guard let index = leaseIndex(ofLease: id) else { return }
-    leases.remove(at: index)
+    leases[id] = nil
+    guard leaseRenewals.count > 2 * leases.count else { return }
+    leaseRenewals.removeAll { [leases] in leases[$0.lease]?.renewAt != $0.time }
   }
 
   /// Returns the local time until which a lease is known to be valid, or `nil` if it isn't tracked
   /// or hasn't been renewed yet.
   package func leaseValidityDeadline(_ lease: UInt64) -> Instant? {
-    leaseIndex(ofLease: lease).flatMap { leases[$0].validUntil }
-  }
-
-  private func leaseIndex(ofLease id: UInt64) -> Int? {
-    let index = leases.partitionPoint { $0.id < id }
-    return index < leases.count && leases[index].id == id ? index : nil
+    leases[lease]?.validUntil
   }
 
   /// Renews the leases that are due.
@@ -50,22 +53,25 @@ extension ClientMachine {
   /// Leases that are nearly due are included, because renewing a batch costs little more than
   /// renewing one lease.
   mutating func renewLeases(now: Instant) {
-    guard now >= leaseRenewalAt else { return }
+    guard let first = leaseRenewals.first, now >= first.time else { return }
     var dueIDs: [UInt64] = []
     var timeout = Duration.seconds(60)
-    for index in leases.indices where !leases[index].isBeingRenewed {
-      let lease = leases[index]
-      guard now.advanced(by: lease.ttl / 12) >= lease.renewAt else { continue }
-      leases[index].isBeingRenewed = true
+    while let next = leaseRenewals.first {
+      guard let lease = leases[next.lease], lease.renewAt == next.time else {
+        _ = leaseRenewals.popFirst()
+        continue
+      }
+      guard now.advanced(by: lease.ttl / 12) >= next.time else { break }
+      _ = leaseRenewals.popFirst()
+      leases[next.lease]?.renewAt = nil
       timeout = min(timeout, max(lease.ttl / 3, .milliseconds(100)))
-      dueIDs.append(lease.id)
+      dueIDs.append(next.lease)
       if dueIDs.count == settings.leasesPerRenewal {
         renew(dueIDs, timeout: timeout, now: now)
         dueIDs = []
       }
     }
     if !dueIDs.isEmpty { renew(dueIDs, timeout: timeout, now: now) }
-    scheduleNextRenewal()
   }
 
   private mutating func renew(_ ids: [UInt64], timeout: Duration, now: Instant) {
@@ -73,11 +79,9 @@ extension ClientMachine {
     _ = add(.command(.renewLeases(ids)), for: .renewLeases(ids), deadline: deadline)
   }
 
-  private mutating func scheduleNextRenewal() {
-    leaseRenewalAt = .distantFuture
-    for lease in leases where !lease.isBeingRenewed {
-      leaseRenewalAt = min(leaseRenewalAt, lease.renewAt)
-    }
+  private mutating func scheduleRenewal(of id: UInt64, at time: Instant) {
+    leases[id]?.renewAt = time
+    leaseRenewals.insert(LeaseRenewal(time: time, lease: id))
   }
 
   mutating func didRenew(
@@ -97,20 +101,17 @@ extension ClientMachine {
     }
     let sentAt = call.sentAt ?? now
     for (offset, id) in ids.enumerated() {
-      guard let index = leaseIndex(ofLease: id) else { continue }
-      leases[index].isBeingRenewed = false
+      guard let ttl = leases[id]?.ttl else { continue }
       if offset >= isAlive.count {
         // The renewal request failed, so retry after a short delay.
-        leases[index].renewAt = now.advanced(by: settings.retryDelay)
+        scheduleRenewal(of: id, at: now.advanced(by: settings.retryDelay))
       } else if isAlive[offset] {
-        let ttl = leases[index].ttl
-        leases[index].renewAt = sentAt.advanced(by: ttl / 3)
-        leases[index].validUntil = Self.conservativeExpiry(ttl, from: sentAt)
+        scheduleRenewal(of: id, at: sentAt.advanced(by: ttl / 3))
+        leases[id]?.validUntil = Self.conservativeExpiry(ttl, from: sentAt)
       } else {
-        leases.remove(at: index)
+        leases[id] = nil
         effects.notices.append(.leaseEnded(id))
       }
     }
-    scheduleNextRenewal()
   }
 }
