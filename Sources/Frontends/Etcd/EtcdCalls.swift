@@ -41,7 +41,7 @@ package struct EtcdCalls: Sendable {
   /// The approximate size of a call's state.
   private static let callByteCount = 768
   /// The approximate size of an element of a call's inbox, apart from the event that it shares.
-  private static let deliveryByteCount = 192
+  private static let deliveryByteCount = 272
   /// The number of bytes of watch responses that a call produces in one step.
   private static let eventBatchByteCount = 32 << 10
 
@@ -60,13 +60,6 @@ package struct EtcdCalls: Sendable {
     var byteCount = 0
   }
 
-  /// An input that is waiting until its call can produce output.
-  private enum Delivery: Sendable {
-    case event(EncodedWatchEvent, watches: [UInt32])
-    /// A reply that must not overtake earlier events.
-    case reply([UInt8], step: Int)
-  }
-
   private struct ActiveCall: Sendable {
     var call: any EtcdCall
     let method: EtcdMethod
@@ -83,7 +76,7 @@ package struct EtcdCalls: Sendable {
     var deferredMessage: [UInt8]?
     var needsResume = false
     var slots: CallSlots = []
-    var inbox = ReleasingQueue<Delivery>()
+    var inbox = CallInbox()
     /// The number of watches that have received the first event in ``inbox``.
     var deliveredCount = 0
     var load = RequestLoad()
@@ -373,7 +366,7 @@ package struct EtcdCalls: Sendable {
       context.budget.charge(steps: watchEvent.watches.count)
       for callID in watchesByCall.keys.sorted() where activeCalls[callID] != nil {
         let watches = watchesByCall[callID, default: []].map { UInt32(truncatingIfNeeded: $0) }
-        activeCalls[callID]?.inbox.append(.event(encodedEvent, watches: watches))
+        activeCalls[callID]?.inbox.append(.events([encodedEvent], watches: watches))
         activeCalls[callID]?.heldByteCount += Self.deliveryByteCount
         runnableCalls.insert(callID)
         callCount += 1
@@ -434,11 +427,11 @@ package struct EtcdCalls: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    var deliveredEvent: UInt64?
+    var deliveredEvents: [EncodedWatchEvent] = []
     context.budget.charge(requests: 1)
     withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
       guard activeCall.needsResume else {
-        deliveredEvent = try Self.deliverFromInbox(&activeCall, &turn)
+        deliveredEvents = try Self.deliverFromInbox(&activeCall, &turn)
         return
       }
       activeCall.needsResume = false
@@ -447,33 +440,42 @@ package struct EtcdCalls: Sendable {
       }
       try Self.deliver(message.span, to: &activeCall, &turn)
     }
-    if let deliveredEvent { didDeliverEvent(deliveredEvent) }
+    for event in deliveredEvents { didDeliverEvent(event.id) }
   }
 
-  /// Continues the first delivery in a call's inbox, and returns an event's ID if it is complete.
+  /// Continues the first delivery in a call's inbox, and returns its events if it is complete.
   private static func deliverFromInbox(
     _ activeCall: inout ActiveCall,
     _ turn: inout EtcdTurn
-  ) throws(EtcdError) -> UInt64? {
-    guard !activeCall.call.isWritingMessage else { return nil }
-    switch activeCall.inbox.first {
-    case nil: return nil
+  ) throws(EtcdError) -> [EncodedWatchEvent] {
+    guard !activeCall.call.isWritingMessage else { return [] }
+    let delivery = activeCall.inbox.first(
+      combiningWhere: { [call = activeCall.call] in
+        (call as? WatchCall)?.isBetweenRevisions($0) == true
+      },
+      &turn.context.budget
+    )
+    switch delivery {
+    case nil: return []
     case .reply(let reply, let step)?:
       activeCall.inbox.popFirst()
       activeCall.load.count = max(activeCall.load.count - 1, 0)
       try activeCall.call.handleReply(reply.span, to: step, &turn)
-      return nil
-    case .event(let event, let watches)?:
+      return []
+    case .events(let events, let watches)?:
+      let combined = EncodedWatchEvent(combining: events)
+      turn.context.budget.charge(steps: events.count)
       repeat {
         turn.context.budget.charge(requests: 1)
-        try activeCall.call.handleEvent(event, for: watches[activeCall.deliveredCount], &turn)
+        let watch = watches[activeCall.deliveredCount]
+        try activeCall.call.handleEvent(combined, for: watch, &turn)
         activeCall.deliveredCount += 1
       } while activeCall.deliveredCount < watches.count && !turn.context.budget.isExhausted
         && turn.producedByteCount < eventBatchByteCount && !activeCall.call.isWritingMessage
-      guard activeCall.deliveredCount == watches.count else { return nil }
+      guard activeCall.deliveredCount == watches.count else { return [] }
       activeCall.inbox.popFirst()
       activeCall.deliveredCount = 0
-      return event.id
+      return events
     }
   }
 
@@ -608,7 +610,8 @@ package struct EtcdCalls: Sendable {
     load.byteCount += activeCall.load.byteCount - activeCall.recordedLoad.byteCount
     activeCall.recordedLoad = activeCall.load
     let deferredCount =
-      (activeCall.deferredMessage?.count ?? 0) + activeCall.inbox.count * Self.deliveryByteCount
+      (activeCall.deferredMessage?.count ?? 0) + Int(activeCall.inbox.count)
+      * Self.deliveryByteCount
     let byteCount = isFinished ? 0 : activeCall.call.heldByteCount + deferredCount
     heldByteCount += byteCount - activeCall.heldByteCount
     activeCall.heldByteCount = byteCount
@@ -641,7 +644,7 @@ package struct EtcdCalls: Sendable {
     streamsNeedingLeader.remove(callID)
     while let delivery = activeCall.inbox.popFirst() {
       switch delivery {
-      case .event(let event, _): didDeliverEvent(event.id)
+      case .events(let events, _): for event in events { didDeliverEvent(event.id) }
       case .reply:
         activeCall.load.count -= 1
         load.count -= 1

@@ -151,14 +151,31 @@ import RoostWire
     producedByteCount += chunk.count
   }
 
-  /// Sends one message that consists of `chunks`, without copying them.
+  /// Sends one message that consists of `chunks`, without copying large ones.
   mutating func send(chunks: [[UInt8]]) {
     let byteCount = chunks.reduce(0) { $0 + $1.count }
+    guard byteCount > Self.maxCopiedByteCount else {
+      var data = takeShortData()
+      data.appendMessagePrefix(byteCount: byteCount)
+      for chunk in chunks { data += chunk }
+      return send(chunk: data)
+    }
     var prefix: [UInt8] = []
     prefix.appendMessagePrefix(byteCount: byteCount)
-    guard byteCount > 4 << 10 else { return send(chunk: chunks.reduce(into: prefix, +=)) }
     send(chunk: prefix)
     for chunk in chunks where !chunk.isEmpty { send(chunk: chunk) }
+  }
+
+  private static let maxCopiedByteCount = 4 << 10
+
+  /// Takes back this turn's last output if it is short, so that messages can share a frame.
+  private mutating func takeShortData() -> [UInt8] {
+    guard !usesJSON, producedByteCount > 0, case .data(callID, let data)? = responses.last,
+      data.count < Self.maxCopiedByteCount
+    else { return [] }
+    responses.removeLast()
+    producedByteCount -= data.count
+    return data
   }
 
   private static func makeMessage(

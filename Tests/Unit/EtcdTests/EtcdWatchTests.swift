@@ -52,6 +52,20 @@ import Testing
     #expect(client.maxHeldByteCount < 5 << 20)
   }
 
+  @Test mutating func combinesEventsThatWaitForClient() {
+    let id = watch(Self.range, field(1, text: "kz"), isReading: false)
+    fill(1)
+    settle()
+    for index in 0..<40 {
+      client.server.put(index % 2 == 0 ? "k" : "kz", "\(index)")
+      client.server.advanceTime(.milliseconds(10))
+      client.run()
+    }
+    client.resumeReading(id)
+    settle()
+    #expect(client[id].messages.map { $0[11].count } == [0, 0, 1, 40, 20])
+  }
+
   @Test mutating func otherResponsesWaitForLargeMessage() {
     fill(45)
     let id = watch(Self.withPrevious, field(1, text: "k"), isReading: false)

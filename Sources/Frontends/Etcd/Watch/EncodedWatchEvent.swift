@@ -17,7 +17,7 @@ struct EncodedWatchEvent: Sendable {
   /// A nonzero number that is unique within the connection.
   let id: UInt64
   /// The changes, encoded as the repeated `events` field (11) of a `WatchResponse`.
-  let changes: [UInt8]
+  private(set) var changes: [UInt8]
 
   init(_ event: WatchEvent, id: UInt64, _ context: inout CodecContext) {
     revision = event.revision
@@ -33,6 +33,12 @@ struct EncodedWatchEvent: Sendable {
       }
     }
     changes = bytes
+  }
+
+  /// Creates one event from consecutive ones, none of which is a fragment unless it is alone.
+  init(combining events: [EncodedWatchEvent]) {
+    self = events[events.count - 1]
+    if events.count > 1 { changes = events.reduce(into: []) { $0 += $1.changes } }
   }
 
   /// Returns the changes as the repeated `events` field of a `WatchResponse`.

@@ -428,6 +428,11 @@ struct WatchCall: EtcdCall {
 
   // MARK: Events
 
+  /// Returns whether a watch's next event would be sent as a message of its own.
+  func isBetweenRevisions(_ internalID: UInt32) -> Bool {
+    watches[internalID].map { $0.isCreated && $0.partial == nil } ?? false
+  }
+
   mutating func handleEvent(
     _ encodedEvent: EncodedWatchEvent,
     for internalID: UInt32,
