@@ -95,6 +95,9 @@ package struct HTTPError: Error, Equatable, Sendable {
   init(_ failure: Failure) {
     self.init(sharing: failure.code, failure.code.message)
     if failure.code == .idempotencyKeyReused { hint = "use a new UUID for each write" }
+    if failure.code == .overloaded, !failure.bytes.isEmpty {
+      hint = "combine writes in transactions; 'limit replies' sets each user's share"
+    }
     details = Self.details(of: failure)
   }
 

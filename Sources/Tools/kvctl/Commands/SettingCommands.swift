@@ -18,7 +18,7 @@ enum SettingCommands {
           storage-quota      Memory for keys, values, and leases (default and maximum:
                              what the voter with the least memory or disk has room for)
           history-retention  Time to keep old revisions (default: 5m)
-          history-size       Size of old revisions (default: 1/4 of the quota)
+          history-size       Size of old revisions (default: 128MiB or half the data)
 
           At the quota, writes that add data fail until keys are deleted. For
           history-retention, USED is the time for which history is currently available.
