@@ -172,7 +172,12 @@ def measure(name, options):
             seconds, warmup, keys = seconds / 5, warmup / 2, 1000
         recorder.compare(rounds, "--seconds", seconds, "--warmup", warmup, "--keys", keys)
 
-    if name == "standard":
+    if name == "headline":
+        compare(rounds, seconds=10, warmup=1, keys=100_000)
+    elif name == "clients":
+        for _ in range(rounds):
+            recorder.record(run_script("clients.py", 0.3 if is_quick else 3))
+    elif name == "standard":
         compare(rounds, seconds=1.5, warmup=0.5, keys=100_000)
     elif name == "distance":
         for system in recorder.systems * rounds:

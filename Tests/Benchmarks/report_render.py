@@ -52,10 +52,24 @@ def samples(result, row, column):
     return result.get("samples", {}).get(row.key(column), [])
 
 
-def median(result, row, column):
-    """Returns a cell's median, or `None` if it has no samples or any of its runs failed."""
+def main_peer(row):
+    return next(peer for peer in PEERS if peer in row.systems)
+
+
+def cell(result, row, column):
+    """Returns a cell's value, or `None` if it has no samples or any of its runs failed.
+
+    The machine's speed varies, so all of a row comes from one round: the one with the median ratio,
+    or the worse for Roost of the middle two. A system that had fewer rounds gets its own median.
+    """
     values = samples(result, row, column)
-    return statistics.median(values) if values and None not in values else None
+    if not values or None in values:
+        return None
+    ours, theirs = samples(result, row, ROOST), samples(result, row, main_peer(row))
+    if not len(values) == len(ours) == len(theirs) or not all(ours + theirs):
+        return statistics.median(values)
+    ratios = [a / b if row.is_higher_better else b / a for a, b in zip(ours, theirs)]
+    return values[ratios.index(statistics.median_low(ratios))]
 
 
 def problems(results):
@@ -67,12 +81,12 @@ def problems(results):
         if name in results
         for row in section.rows
         for column in row.systems
-        if median(results[name], row, column) is None
+        if cell(results[name], row, column) is None
     ]
 
 
 def compare(result, row, peer):
-    ours, theirs = median(result, row, ROOST), median(result, row, peer)
+    ours, theirs = cell(result, row, ROOST), cell(result, row, peer)
     if ours is None or theirs is None:
         return Comparison(row, peer, ours, theirs, None, False)
     top, bottom = (ours, theirs) if row.is_higher_better else (theirs, ours)
@@ -120,13 +134,13 @@ def table(section, result):
     ]
     for row in section.rows:
         cells = [
-            format_value(median(result, row, column), row.unit) if column in row.systems else ""
+            format_value(cell(result, row, column), row.unit) if column in row.systems else ""
             for column in columns
         ]
-        peer = next(peer for peer in PEERS if peer in row.systems)
+        peer = main_peer(row)
         ratio = compare(result, row, peer).ratio
         cells.append(f"{format_ratio(ratio)} {peer}" if ratio else "n/a")
-        cells = ["**failed**" if cell == "failed" else cell for cell in cells]
+        cells = ["**failed**" if value == "failed" else value for value in cells]
         lines.append([row.label, row.protocol, *cells])
     return format_table(lines)
 
@@ -261,9 +275,10 @@ def svg(results):
         return PLOT_LEFT + (math.log(ratio) - low) / (high - low) * (PLOT_RIGHT - PLOT_LEFT)
 
     title = "Roost compared with etcd, ZooKeeper, and Redis"
-    versions = {
-        name: version for result in results.values() for name, version in result["versions"].items()
-    }
+    versions = defaultdict(set)
+    for result in results.values():
+        for name, version in result["versions"].items():
+            versions[name].add(version)
     parts = [
         text(16, 28, title, "bold"),
         text(
@@ -281,7 +296,7 @@ def svg(results):
         y += ROW_HEIGHT + 12
         nodes = "1 node, no replication" if peer == REDIS else "3 nodes"
         parts += [
-            text(16, y, f"{peer} {versions.get(peer, '')} ({nodes})", "bold"),
+            text(16, y, f"{peer} {' or '.join(sorted(versions[peer]))} ({nodes})", "bold"),
             text(PROTOCOL_RIGHT, y, "Protocol", "note bold end"),
             text(VALUES_RIGHT - 14, y, ROOST, "note bold end"),
             text(WIDTH - 16, y, peer, "note bold end"),

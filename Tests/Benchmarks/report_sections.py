@@ -87,18 +87,44 @@ LIST_WORKLOADS = [
 ]
 
 SECTIONS = {
+    "headline": Section(
+        "Puts and gets",
+        "Each of 64 clients waits for a reply before it sends its next request. A run lasts 10 s.",
+        [
+            Row("Puts, 64 clients", "put:64", ALL, charted=(ETCD, ZOOKEEPER, REDIS)),
+            Row("Gets, 64 clients", "get:64", STORES, charted=(ETCD, ZOOKEEPER, REDIS)),
+            Row("Puts, 64 clients", "put:64", ETCD_API, charted=(ETCD,)),
+            Row("Gets, 64 clients", "get:64", ETCD_API),
+        ],
+    ),
+    "clients": Section(
+        "HTTP, kvctl, and the Swift and Python clients",
+        "`Tests/Benchmarks/clients.py` calls each leader. The counterpart of the HTTP API is "
+        "etcd's JSON gateway, and that of `kvctl get -r` is `etcdctl get`. etcd has no official "
+        "client in either language, so it is called with less overhead: from Python with "
+        "`http.client`, and from Swift with `kvbench` on one connection.",
+        [
+            Row(label, workload, BOTH, "value", unit, protocol=protocol)
+            for label, workload, unit, protocol in [
+                ("Leader's CPU, list of 30,000 keys", "small", " ms", "HTTP"),
+                ("Leader's CPU, list of 10 KB values", "large", " ms", "HTTP"),
+                ("Leader's CPU, 100 KB of JSON", "document", " ms", "HTTP"),
+                ("kvctl's CPU, list of 30,000 keys", "tool", " ms", "native"),
+                ("Python puts, 1 thread", "python-put", "/s", "HTTP"),
+                ("Python gets, 1 thread", "python-get", "/s", "HTTP"),
+                ("Swift puts, 64 tasks", "swift-put", "/s", "native"),
+                ("Swift gets, 64 tasks", "swift-get", "/s", "native"),
+            ]
+        ],
+    ),
     "standard": Section(
-        "Standard workloads",
+        "Other standard workloads",
         "Each client waits for a reply before it sends its next request. A lock cycle is an "
         "acquisition followed by a release, so it takes two writes.",
         [
             Row("Median put latency, 1 client", "put:1", ALL, "p50_us", " µs", (ETCD,)),
-            Row("Puts, 64 clients", "put:64", ALL, charted=(ETCD, ZOOKEEPER, REDIS)),
             Row("Puts, 1,000 clients", "put:1000", ALL, charted=(ETCD,)),
-            Row("Gets, 64 clients", "get:64", STORES, charted=(ETCD, ZOOKEEPER, REDIS)),
             Row("Gets, 1,000 clients", "get:1000", STORES),
-            Row("Puts, 64 clients", "put:64", ETCD_API, charted=(ETCD,)),
-            Row("Gets, 64 clients", "get:64", ETCD_API),
             Row("Median lock/unlock cycle, 1 client", "lock:1", STORES, "p50_us", " µs"),
             Row("Lock/unlock cycles, 64 clients", "lock:64", STORES, charted=(ETCD,)),
             Row("Lock handoffs, 50 clients on one lock", "lock-contended:50", REPLICATED),

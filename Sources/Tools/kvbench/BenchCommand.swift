@@ -7,6 +7,7 @@ enum BenchCommand {
   private static let usage = """
     usage: kvbench WORKLOAD [OPTIONS]
            kvbench state [KEYS [PART ...]]
+           kvbench client ENDPOINT SECONDS
 
     Workloads run against a cluster and print their results as JSON Lines:
       put             Write random keys
@@ -24,7 +25,7 @@ enum BenchCommand {
       probe           Wait until a write succeeds
 
     'state' measures the store without a cluster. Its parts are get, put, lock,
-    and lease.
+    and lease. 'client' measures puts and gets through the public Swift client.
     """
 
   /// Runs a subcommand and returns its exit code.
@@ -40,11 +41,14 @@ enum BenchCommand {
       return LoadCommand.run(workload, remainingArguments)
     } else if name == "member" {
       try await BenchMember.run(remainingArguments)
+    } else if name == "client" {
+      warnIfUnoptimized()
+      try await ClientBenchmark.run(remainingArguments)
     } else if name == "state" {
       warnIfUnoptimized()
       try measureState(remainingArguments)
     } else {
-      let names = Workload.allCases.map(\.rawValue) + ["state"]
+      let names = Workload.allCases.map(\.rawValue) + ["client", "state"]
       throw UsageError("unknown command '\(name)'\(Spelling.suggestion(for: name, among: names))")
     }
     return 0
