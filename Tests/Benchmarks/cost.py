@@ -25,7 +25,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "Interop/support"))
 
-from cost_clients import EtcdClient, NativeClient
+from cost_clients import EtcdClient, HTTPClient, NativeClient
 from node_processes import BIN, RoostCluster, wait_until
 
 BUDGET_FILE = Path(__file__).with_name("cost-budget.json")
@@ -39,8 +39,13 @@ WORKLOADS = {
     "etcd-put:64": (EtcdClient, EtcdClient.put, 64),
     "etcd-get:64": (EtcdClient, EtcdClient.get, 64),
     "probe:1": (NativeClient, NativeClient.probe, 1),
+    # These read one value of 10 KB, and 100 values of 256 bytes.
+    "http-get:1": (HTTPClient, HTTPClient.get, 1),
+    "http-list:1": (HTTPClient, HTTPClient.list, 1),
+    "claim:1": (NativeClient, NativeClient.claim, 1),
 }
 KEY_COUNT = 2048
+JOBS_IN_PROGRESS = 1000
 WARMUP_BATCHES, MEASURED_BATCHES = 4, 32
 # How long to wait before reporting a hang, in seconds. No count depends on it.
 TIMEOUT = 600
@@ -158,10 +163,12 @@ def measure(profile_directory):
     flags = ["--no-busy-poll", "--no-io-uring", "--segment-size", "16MiB"]
     with RoostCluster(2, flags, autostart=False) as nodes:
         lockstep = Lockstep(nodes)
-        clients = {kind: kind(Link(lockstep)) for kind in (NativeClient, EtcdClient)}
+        clients = {kind: kind(Link(lockstep)) for kind in (NativeClient, EtcdClient, HTTPClient)}
         send_batches(clients[NativeClient], NativeClient.put, 64, KEY_COUNT // 64)
         lockstep.command(LEADER, INSTRUMENT)
         for name, (kind, operation, batch_size) in WORKLOADS.items():
+            if operation is NativeClient.claim:
+                clients[kind].start_jobs(JOBS_IN_PROGRESS)
             for batch_count in WARMUP_BATCHES, MEASURED_BATCHES:
                 send_batches(clients[kind], operation, batch_size, batch_count)
                 profile = lockstep.dump()

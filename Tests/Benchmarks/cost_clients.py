@@ -3,6 +3,7 @@
 A client uses a `link` that has the methods `send(data)` and `read(byte_count)`.
 """
 
+import re
 import struct
 
 VALUE = b"v" * 256
@@ -33,6 +34,7 @@ class NativeClient:
 
     REQUEST, QUERY, STATUS = 1, 2, 4
     PUT, GET, OPEN_SESSION, ACQUIRE, RELEASE = 1, 5, 16, 48, 49
+    CLAIM = struct.pack("<B25xHB8x", ACQUIRE, 1, 3) + prefix16(b"jobs/")
 
     def __init__(self, link):
         self.link, self.sequence = link, 1
@@ -96,6 +98,43 @@ class NativeClient:
                 for grant, name in zip(grants, names)
             ]
         )
+
+    def start_jobs(self, count):
+        """Adds jobs to a queue, and claims all but the last."""
+        for start in range(0, count + 1, 100):
+            self.put([b"jobs/%05d" % number for number in range(start, count + 1)[:100]])
+        for _ in range(count // 100):
+            self.execute([self.CLAIM] * 100)
+
+    def claim(self, _):
+        """Claims the first available job, and then releases it."""
+        [grant] = self.execute([self.CLAIM])
+        self.execute([bytes([self.RELEASE]) + grant[1:9] + prefix16(b"")])
+
+
+class HTTPClient:
+    """A connection to the HTTP API, which has stored a large value."""
+
+    LARGE_VALUE = b"v" * 10_000
+
+    def __init__(self, link):
+        self.link = link
+        self.call(b"PUT /v1/keys/large", self.LARGE_VALUE)
+
+    def call(self, target, body=b""):
+        head = b"%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n"
+        self.link.send(head % (target, len(body)) + body)
+        response = b""
+        while not response.endswith(b"\r\n\r\n"):
+            response += self.link.read(1)
+        assert response.startswith(b"HTTP/1.1 200"), response
+        return self.link.read(int(re.search(rb"Content-Length: (\d+)", response)[1]))
+
+    def get(self, _):
+        assert self.LARGE_VALUE in self.call(b"GET /v1/entries/large")
+
+    def list(self, _):
+        assert self.call(b"GET /v1/keys?prefix=k&values&limit=100").count(VALUE) == 100
 
 
 class EtcdClient:
