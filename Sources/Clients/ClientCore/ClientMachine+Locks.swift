@@ -1,15 +1,6 @@
 package import RoostBase
 import RoostWire
 
-/// A grant that the application holds.
-struct HeldGrant: Equatable, Sendable {
-  let token: UInt64
-  /// The names of the grant's locks that haven't been released.
-  var names: [[UInt8]]
-  /// The loss to report if the grant is gone, which the client's own abandoned unlock can cause.
-  var loss = ClientNotice.Loss.forced
-}
-
 /// Tracking of queued acquires, abandoned acquires, and held grants.
 extension ClientMachine {
   // MARK: Queued acquires
@@ -63,7 +54,7 @@ extension ClientMachine {
     case .command(.acquire):
       guard let request = call.request else { return }
       cleanup = .command(.cancelAcquire(request.sequence))
-    case .command(.release(let release)): removeHeldLock(release.token, release.name)
+    case .command(.release(let release)): heldGrants.remove(release.token, name: release.name)
     case .command(.cancelAcquire): break
     default: return
     }
@@ -80,7 +71,7 @@ extension ClientMachine {
   }
 
   /// Returns whether the grant with the given fencing token is known to be held.
-  package func holds(_ token: UInt64) -> Bool { heldGrants.contains { $0.token == token } }
+  package func holds(_ token: UInt64) -> Bool { heldGrants.contains(token) }
 
   /// Returns the time at which grants must be reported as lost unless the session is renewed.
   ///
@@ -99,9 +90,7 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     if case .failed(let failure) = result, failure.mayHaveExecuted {
-      for index in heldGrants.indices where call.mayRelease(heldGrants[index].token) {
-        heldGrants[index].loss = .unproven
-      }
+      for token in call.releasedTokens(among: heldGrants) { heldGrants.didAbandonUnlock(of: token) }
     }
     guard case .replied(let body) = result, call.pinnedEndpoint == nil else { return }
     if let revision = Reply.revision(in: body) { newestRevision = max(newestRevision, revision) }
@@ -119,11 +108,11 @@ extension ClientMachine {
         operation.contains({ $0 == CommandKind.unlock.rawValue }),
         let reply = try? Reply(decodingAll: body)
       else { return }
-      for fence in operation.unlockedFences(in: reply) { removeHeldLock(fence.token, []) }
+      for fence in operation.unlockedFences(in: reply) { heldGrants.remove(fence.token) }
     case .release(let release): didRelease(release, try? Reply(decodingAll: body))
     case .closeSession:
       guard case .done = try? Reply(decodingAll: body) else { return }
-      heldGrants = []
+      heldGrants = HeldGrants()
       endSession(now: now, into: &effects)
     default: return
     }
@@ -138,20 +127,14 @@ extension ClientMachine {
     guard let request = call.request, isOpen(request.session) else {
       return effects.notices.append(.lockLost(token: token, .sessionEnded))
     }
-    heldGrants.append(HeldGrant(token: token, names: names))
+    heldGrants.add(token, names: names)
   }
 
   private mutating func didRelease(_ release: Release, _ reply: Reply?) {
     switch reply {
-    case .released, .failure: removeHeldLock(release.token, release.name)
+    case .released, .failure: heldGrants.remove(release.token, name: release.name)
     default: return
     }
-  }
-
-  private mutating func removeHeldLock(_ token: UInt64, _ name: [UInt8]) {
-    guard let index = heldGrants.firstIndex(where: { $0.token == token }) else { return }
-    heldGrants[index].names.removeAll { $0 == name }
-    if name.isEmpty || heldGrants[index].names.isEmpty { heldGrants.remove(at: index) }
   }
 
   // MARK: Lost grants
@@ -161,7 +144,7 @@ extension ClientMachine {
   /// The event that reports a forced release is sent only once. The client misses it if it is
   /// disconnected, if its node catches up from a snapshot, or if the event overtakes the grant.
   var renewalCommand: Command {
-    let tokens = heldGrants.prefix(settings.grantsPerRenewal).map(\.token)
+    let tokens = Array(heldGrants.tokens.prefix(settings.grantsPerRenewal))
     return tokens.isEmpty ? .keepAlive : .keepAliveWithGrants(tokens)
   }
 
@@ -171,20 +154,15 @@ extension ClientMachine {
     _ statuses: [GrantStatus],
     into effects: inout ClientEffects
   ) {
-    // New grants are appended, so those that haven't been released are still at the front.
-    let checked = Array(heldGrants.prefix { tokens.contains($0.token) })
-    heldGrants = heldGrants.dropFirst(checked.count) + checked
-    for (token, status) in zip(tokens, statuses) where status != .held {
-      guard let grant = checked.first(where: { $0.token == token }), isInUse(grant) else {
-        continue
-      }
-      dropGrant(token, status == .denied ? .unproven : grant.loss, into: &effects)
+    heldGrants.didCheck(tokens)
+    let lost = zip(tokens, statuses).filter { $1 != .held && holds($0) }
+    guard !lost.isEmpty else { return }
+    // A pending call may have released the grant.
+    let released = Set(calls.ids.flatMap { calls[$0]?.releasedTokens(among: heldGrants) ?? [] })
+    for (token, status) in lost where !released.contains(token) {
+      guard let loss = heldGrants.loss(of: token) else { continue }
+      dropGrant(token, status == .denied ? .unproven : loss, into: &effects)
     }
-  }
-
-  /// Returns `false` if a pending call may have released the grant.
-  private func isInUse(_ grant: HeldGrant) -> Bool {
-    !calls.ids.contains { calls[$0]?.mayRelease(grant.token) == true }
   }
 
   /// Reports the loss of an entire grant, if it is held.
@@ -193,8 +171,8 @@ extension ClientMachine {
     _ loss: ClientNotice.Loss,
     into effects: inout ClientEffects
   ) {
-    guard let index = heldGrants.firstIndex(where: { $0.token == token }) else { return }
-    heldGrants.remove(at: index)
+    guard holds(token) else { return }
+    heldGrants.remove(token)
     effects.notices.append(.lockLost(token: token, loss))
   }
 
@@ -208,7 +186,7 @@ extension ClientMachine {
   }
 
   mutating func dropAllGrants(_ loss: ClientNotice.Loss, into effects: inout ClientEffects) {
-    for grant in heldGrants { effects.notices.append(.lockLost(token: grant.token, loss)) }
-    heldGrants = []
+    for token in heldGrants.tokens { effects.notices.append(.lockLost(token: token, loss)) }
+    heldGrants = HeldGrants()
   }
 }

@@ -36,7 +36,7 @@ extension ClientMachine {
   ) {
     guard let slot = watchIndex(of: id) else { return }
     detachWatch(slot, into: &effects)
-    watches.remove(at: slot)
+    endWatch(slot)
     advance(now: now, into: &effects)
   }
 
@@ -63,7 +63,16 @@ extension ClientMachine {
   /// Returns the index of a watch in `watches`, using binary search.
   private func watchIndex(of id: WatchID) -> Int? {
     let index = watches.partitionPoint { $0.id < id }
-    return index < watches.count && watches[index].id == id ? index : nil
+    return index < watches.count && watches[index].id == id && watches[index].state != .ended
+      ? index : nil
+  }
+
+  private mutating func endWatch(_ slot: Int) {
+    watches[slot].state = .ended
+    endedWatchCount += 1
+    guard 2 * endedWatchCount > watches.count else { return }
+    watches.removeAll { $0.state == .ended }
+    endedWatchCount = 0
   }
 
   private func watchIndex(forWireID wireID: UInt64) -> Int? {
@@ -75,7 +84,7 @@ extension ClientMachine {
 
   mutating func startWatches(now: Instant, into effects: inout ClientEffects) {
     while let first = pausedWatches.first, now >= first.until {
-      pausedWatches.removeFirst()
+      _ = pausedWatches.popFirst()
       guard let slot = watchIndex(of: first.id), watches[slot].state == .paused else { continue }
       watches[slot].state = .idle
       idleWatches.append(first.id)
@@ -185,7 +194,7 @@ extension ClientMachine {
     switch failure.code {
     case .compacted:
       let oldest = Revision(failure.detail)
-      watches.remove(at: slot)
+      endWatch(slot)
       effects.notices.append(.watch(id, .compacted(oldest: oldest)))
     case .notLeader, .noQuorum, .shuttingDown, .busy, .leadershipLost, .diverged, .notMember,
       .timedOut, .overloaded, .limitReached, .halted, .replicaTooStale:
@@ -195,7 +204,7 @@ extension ClientMachine {
       endpoints[index].failure = failure.code.message
       if index == preferredIndex { preferredIndex = endpoints[index].successor }
     default:
-      watches.remove(at: slot)
+      endWatch(slot)
       effects.notices.append(.watch(id, .refused(failure)))
     }
   }
@@ -217,7 +226,7 @@ extension ClientMachine {
       endpoints[index].listenerCount -= 1
       let keys = watches[slot].originalRequest.range.displayName
       let reason = "the user's token or its 'read' permission for \(keys) is no longer valid"
-      watches.remove(at: slot)
+      endWatch(slot)
       let finalUpdate: ClientWatchUpdate =
         oldest == .zero ? .refused(.permissionDenied(reason)) : .compacted(oldest: oldest)
       return effects.notices.append(.watch(id, finalUpdate))

@@ -27,13 +27,15 @@ package struct ClientMachine: Sendable {
   var acquireCalls: [SequenceNumber: CallID] = [:]
   /// All watches, sorted by ID.
   var watches: [ClientWatch] = []
+  /// The number of watches that have ended, which are removed once they are half of all.
+  var endedWatchCount = 0
   /// Watches waiting to be registered with the preferred endpoint.
   var idleWatches: [WatchID] = []
   /// Watches waiting to be retried, sorted by retry time.
-  var pausedWatches: [(until: Instant, id: WatchID)] = []
+  var pausedWatches = FIFOQueue<(until: Instant, id: WatchID)>()
   var lastWatchID: UInt64 = 0
   /// The grants that the application holds, in the order in which they will be checked.
-  var heldGrants: [HeldGrant] = []
+  var heldGrants = HeldGrants()
   /// The leases being kept alive, keyed by ID.
   var leases: [UInt64: LeaseKeepAliveState] = [:]
   /// The leases' next renewals, including those of leases that have since been removed.
@@ -143,7 +145,7 @@ package struct ClientMachine: Sendable {
   package mutating func close(now: Instant, into effects: inout ClientEffects) {
     session = .none
     watches = []
-    heldGrants = []
+    heldGrants = HeldGrants()
     leases = [:]
     candidateIndex = nil
     for id in calls.ids { finish(id, .closed, now: now, into: &effects) }

@@ -18,6 +18,8 @@ struct ClientWatch: Sendable {
     case running(Int)
     /// Suspended until the application consumes its buffered changes.
     case backpressured
+    /// Canceled or rejected, and waiting to be removed from the table.
+    case ended
   }
 
   let id: WatchID

@@ -95,13 +95,13 @@ struct PendingCall: Sendable {
     if case .command(.release(let release)) = kind { release } else { nil }
   }
 
-  /// Returns whether the call can release a lock of the grant with the given fencing token.
-  func mayRelease(_ token: UInt64) -> Bool {
+  /// Returns the fencing tokens of the grants whose locks the call can release.
+  func releasedTokens(among grants: HeldGrants) -> [UInt64] {
     switch kind {
-    case .command(.release(let release)): release.token == token
-    case .command(.closeSession): true
-    case .command(let command): command.keyOperation?.mayUnlock(token) == true
-    default: false
+    case .command(.release(let release)): [release.token]
+    case .command(.closeSession): Array(grants.tokens)
+    case .command(let command): command.keyOperation?.unlockedTokens ?? []
+    default: []
     }
   }
 
@@ -153,12 +153,12 @@ struct PendingCall: Sendable {
 }
 
 extension Operation {
-  fileprivate func mayUnlock(_ token: UInt64) -> Bool {
+  fileprivate var unlockedTokens: [UInt64] {
     switch self {
-    case .unlock(let fence): fence.token == token
+    case .unlock(let fence): [fence.token]
     case .transaction(let transaction):
-      (transaction.then + transaction.otherwise).contains { $0.mayUnlock(token) }
-    default: false
+      (transaction.then + transaction.otherwise).flatMap(\.unlockedTokens)
+    default: []
     }
   }
 }
