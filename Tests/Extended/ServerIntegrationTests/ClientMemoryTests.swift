@@ -34,7 +34,7 @@ import Testing
   @Test mutating func rejectsWatchesBeyondUsersShare() throws {
     let ids = try ["reader", "app", "root"].map { try node.connect(as: $0) }
     let errors = try ids.map { try watch(30, on: $0) }
-    #expect(errors.map { $0.count { $0 == nil } } == [23, 6, 2])
+    #expect(errors.map { $0.count { $0 == nil } } == [23, 6, 1])
     #expect(errors.map { Set($0.compactMap(\.self)) }[1...] == [[.quotaExceeded], [.limitReached]])
     #expect(try node.exchange(node.frame(.put("a")), on: ids[1]).map(\.errorCode) == [nil])
     #expect(node.driver.closed.isEmpty)

@@ -216,6 +216,15 @@ struct ClientMemoryPool: Sendable {
   /// Returns whether all the state that is charged to an account is within its share.
   func hasStateRoom(for id: AccountID) -> Bool { freeStateByteCount(of: id) >= 0 }
 
+  /// Returns whether an account is within its share, and leaves room for its connections to work.
+  ///
+  /// An admin that filled the pool would be disconnected as soon as any buffer was in use.
+  func hasStateToSpare(for id: AccountID) -> Bool {
+    guard id.isUser, isAdmin(id) else { return hasStateRoom(for: id) }
+    let margin = stateByteLimit / 16
+    return stateByteCount + margin <= stateByteLimit || stateByteCount(of: id) <= margin
+  }
+
   /// Returns whether a user has over three quarters of the connections that the others have left.
   func hasTooManyConnections(_ id: AccountID, limit: Int) -> Bool {
     !isAdmin(id) && accounts[id.index].connectionCount > 3 * (limit - ordinaryConnectionCount)

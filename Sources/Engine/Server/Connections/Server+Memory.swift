@@ -102,7 +102,7 @@ extension Server {
   mutating func stateError(on id: ConnectionID) -> Failure? {
     updateMemoryUsage(of: id)
     let account = connections[id].charge.account
-    guard !memory.hasStateRoom(for: account) else { return nil }
+    guard !memory.hasStateToSpare(for: account) else { return nil }
     let (code, reason): (ErrorCode, String) =
       memory.isAdmin(account)
       ? (.limitReached, "the node's memory for connections is full")
