@@ -32,10 +32,6 @@ public final class ClusterNode: Sendable {
   ///   canceled while it waits for the data directory. Nothing is left running, although the
   ///   directory may have been created.
   public init(_ configuration: NodeConfiguration) async throws {
-    var configuration = configuration
-    if let log = configuration.log, !configuration.isStandalone {
-      configuration.log = { log($0, $1.replacingOptionsWithProperties()) }
-    }
     engine = try NodeEngine(configuration)
     do { address = try await engine.open() } catch {
       try Task.checkCancellation()

@@ -87,10 +87,10 @@ struct NodeCertificates {
       }
       reloadError = nil
     } catch {
-      if reloadError != error.message {
-        log?(.error, "cannot reload TLS certificates; keeping the current ones: \(error.message)")
+      if reloadError != error.description {
+        log?(.error, "cannot reload TLS certificates; keeping the current ones: \(error)")
       }
-      reloadError = error.message
+      reloadError = error.description
     }
     guard now >= nextWarningAt,
       expiry - Int64(SystemClock.wallClock().seconds) < Self.expiryWarningSeconds

@@ -7,6 +7,22 @@ public import RoostValues
 package import RoostWire
 
 /// The configuration of a ``ClusterNode``.
+///
+/// An embedded node reports the same errors and log messages as `kvd`, so they may name an option
+/// of that program. Set the corresponding property instead:
+///
+/// | Option | Property |
+/// | --- | --- |
+/// | `--allow-moved-data` | ``allowsMovedData`` |
+/// | `--allow-remote` | ``allowsRemote`` |
+/// | `--auto-replace` | ``replacesMembersAutomatically`` |
+/// | `--bootstrap`, `--join`, `--restore` | ``startMode`` |
+/// | `--bump-revision` | `RestoreOptions.revisionBump` |
+/// | `--listen` | ``listen`` |
+/// | `--salvage` | `RestoreOptions.salvages` |
+/// | `--tls accept`, `--tls require` | `NodeTLS.acceptsPlaintext` |
+/// | `--tls-ca`, `--tls-certificate`, `--tls-key` | ``tls`` |
+/// | `--tls-clients require` | `NodeTLS.requiresClientCertificate` |
 public struct NodeConfiguration: Sendable {
   /// This member's ID, which must be nonzero and unique within the cluster.
   public var id: MemberID
@@ -93,7 +109,7 @@ public struct NodeConfiguration: Sendable {
   package var faultFile: String?
   /// The ASCII name from which ``cluster`` was derived, which the node reports in its status.
   package var clusterName = ""
-  /// Whether this is `kvd`, which owns all of the process's memory and logs its options' names.
+  /// Whether this is `kvd`, which owns all of the process's memory.
   package var isStandalone = false
 
   /// Creates a configuration with default values for all optional settings.

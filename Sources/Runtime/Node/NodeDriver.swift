@@ -393,7 +393,7 @@ final class NodeDriver {
   }
 
   private func logged(_ error: NodeError) -> NodeError {
-    configuration.log?(.error, error.message)
+    configuration.log?(.error, error.description)
     return error
   }
 

@@ -29,56 +29,32 @@ public struct NodeError: Error, Sendable, Hashable, CustomStringConvertible {
 
   /// The category of the error.
   public let code: Code
-  /// The message for an operator, which names the options of `kvd`.
-  package let message: String
+  /// A human-readable error message.
+  ///
+  /// A message may name an option of `kvd`. ``NodeConfiguration`` lists the property for each one.
+  public let description: String
   /// Whether `kvd` reports the error as a mistake in its command line.
   package var isUsageError = false
 
-  /// A human-readable error message.
-  public var description: String { message.replacingOptionsWithProperties() }
-
-  static let stopped = Self(code: .stopped, message: "the node has stopped")
+  static let stopped = Self(code: .stopped, description: "the node has stopped")
 
   package static func usage(_ message: String) -> Self {
-    Self(code: .configuration, message: message, isUsageError: true)
+    Self(code: .configuration, description: message, isUsageError: true)
   }
 
   package static func configuration(_ text: String) -> Self {
-    Self(code: .configuration, message: text)
+    Self(code: .configuration, description: text)
   }
-  package static func disk(_ text: String) -> Self { Self(code: .disk, message: text) }
-  package static func system(_ text: String) -> Self { Self(code: .system, message: text) }
+  package static func disk(_ text: String) -> Self { Self(code: .disk, description: text) }
+  package static func system(_ text: String) -> Self { Self(code: .system, description: text) }
   package static func hostNotReady(_ text: String) -> Self {
-    Self(code: .hostNotReady, message: text)
+    Self(code: .hostNotReady, description: text)
   }
-  static func listen(_ text: String) -> Self { Self(code: .listen, message: text) }
-  static func storage(_ text: String) -> Self { Self(code: .storage, message: text) }
-  static func outdated(_ text: String) -> Self { Self(code: .outdated, message: text) }
-  static func missedCommands(_ text: String) -> Self { Self(code: .missedCommands, message: text) }
-}
-
-extension String {
-  /// The options of `kvd` that messages name, and their counterparts, in the order of replacement.
-  private static let properties: KeyValuePairs = [
-    "pass --": "set --", "--allow-moved-data": "allowsMovedData", "--allow-remote": "allowsRemote",
-    "--auto-replace": "replacesMembersAutomatically", "--bump-revision": "revisionBump",
-    "--bootstrap and --restore options": "startMode", "--join": "StartMode.join",
-    "--listen": "NodeConfiguration.listen", "set --salvage": "set salvages",
-    "--tls-certificate, --tls-key, and --tls-ca": "NodeConfiguration.tls",
-    "--tls-certificate and --tls-key": "NodeConfiguration.tls",
-    "--tls-certificate": "NodeConfiguration.tls",
-    "--tls-clients require": "requiresClientCertificate", "--tls options": "TLS settings",
-    "use --tls require": "turn off acceptsPlaintext", "--tls accept": "acceptsPlaintext",
-  ]
-
-  /// Rewrites a message for an application that embeds the node, which has no command line.
-  func replacingOptionsWithProperties() -> String {
-    guard contains("--") else { return self }
-    // Only the start of a word matches, which leaves paths alone.
-    let text = Self.properties.reduce(" " + self) {
-      $0.replacing(" \($1.key)", with: " \($1.value)").replacing("(\($1.key)", with: "(\($1.value)")
-    }
-    return String(text.dropFirst())
+  static func listen(_ text: String) -> Self { Self(code: .listen, description: text) }
+  static func storage(_ text: String) -> Self { Self(code: .storage, description: text) }
+  static func outdated(_ text: String) -> Self { Self(code: .outdated, description: text) }
+  static func missedCommands(_ text: String) -> Self {
+    Self(code: .missedCommands, description: text)
   }
 }
 

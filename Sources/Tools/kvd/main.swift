@@ -30,7 +30,7 @@ do throws(NodeError) {
   // Run this before installing signal handlers so that Ctrl-C works at the confirmation prompt.
   if options.has("force-new-cluster") { Process.exit(try QuorumRecoveryCommand.run(options)) }
 } catch {
-  Process.printError("error: \(error.message)")
+  Process.printError("error: \(error)")
   Process.exit(ServerArguments.exitCode(for: error))
 }
 do throws(SystemError) {
@@ -71,6 +71,6 @@ do {
   Process.exit(0)
 } catch {
   let error = error as? NodeError ?? .system("\(error)")
-  ServerLog.write(.error, error.message, isLast: true)
+  ServerLog.write(.error, error.description, isLast: true)
   Process.exit(ServerArguments.exitCode(for: error))
 }

@@ -52,13 +52,13 @@ import Testing
     #expect(error?.code == .disk)
   }
 
-  @Test func messagesNamePropertiesInsteadOfOptions() async throws {
+  @Test func messagesNameOptionToChange() async throws {
     let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: directory) }
     let mistakes: [String: (inout NodeConfiguration) -> Void] = [
-      "or set allowsRemote if": { $0.listen = "192.0.2.1:1" },
-      "set NodeConfiguration.listen to": { $0.listen = "example.invalid:1" },
-      "StartMode.join requires": { ($0.peers, $0.startMode) = ([:], .join) },
+      "--allow-remote": { $0.listen = "192.0.2.1:1" },
+      "--listen": { $0.listen = "example.invalid:1" },
+      "--join requires": { ($0.peers, $0.startMode) = ([:], .join) },
     ]
     for (advice, configure) in mistakes {
       var configuration = NodeConfiguration.singleNode(in: directory)
@@ -66,15 +66,14 @@ import Testing
       let error = try await #require(throws: NodeError.self) {
         try await ClusterNode(configuration)
       }
-      #expect(error.code == .configuration && error.message.contains("--"))
-      #expect(error.description.contains(advice) && !error.description.contains("--"))
+      #expect(error.code == .configuration && error.description.contains(advice))
     }
     let log = Mutex("")
     var configuration = NodeConfiguration.singleNode(in: directory)
     configuration.allowsMovedData = true
     configuration.log = { _, line in log.withLock { $0 += line } }
     try await ClusterNode(configuration).stop()
-    #expect(log.withLock { $0 }.contains("remove allowsMovedData"))
+    #expect(log.withLock { $0 }.contains("remove --allow-moved-data"))
   }
 
   @Test(arguments: [false, true])
@@ -90,10 +89,5 @@ import Testing
     let error = try #require(await Self.restoreError(from: path, salvages: salvages))
     let message = "about 1073741825 MiB of data and history need a node with 2863311662 MiB"
     #expect("\(error)".contains(message), "\(error)")
-  }
-
-  @Test func messagesKeepPathsThatResembleOptions() {
-    let error = NodeError.configuration("--join /a--join /--listen (--tls-certificate)")
-    #expect(error.description == "StartMode.join /a--join /--listen (NodeConfiguration.tls)")
   }
 }

@@ -63,7 +63,7 @@ final class BackupReceiver {
       do throws(NodeError) {
         event = .loaded(try loader.load(BackupFile(at: path, named: "the backup")))
       } catch {
-        event = .failed("node \(configuration.id): \(error.message)")
+        event = .failed("node \(configuration.id): \(error)")
       }
       WholeFile.remove(path)
       mailbox.post(event, for: identity)
