@@ -1,3 +1,4 @@
+package import RoostBase
 package import RoostRaft
 
 /// The result of work that a ``Journal`` has completed.
@@ -11,7 +12,7 @@ package enum JournalEvent: Sendable {
   /// A local snapshot was saved and replaced the previous one.
   indirect case saved(StoredSnapshot)
   /// A local snapshot wasn't saved, which can be retried later.
-  case saveFailed(reason: String)
+  case saveFailed(reason: SnapshotFailure)
   /// The write of a chunk of an incoming snapshot has completed.
   indirect case wroteChunk(SnapshotDescriptor, byteCount: Int)
   /// An incoming snapshot was completely received, verified, and installed.

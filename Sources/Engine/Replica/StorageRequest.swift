@@ -51,7 +51,7 @@ package enum StorageCompletion: Sendable {
   /// All writes up to and including this one are durable.
   case persisted(WriteTicket)
   indirect case saved(SnapshotDescriptor)
-  case saveFailed(reason: String)
+  case saveFailed(reason: SnapshotFailure)
   indirect case readEntries(EntryRead, found: EntryReadResult?)
   indirect case read(SnapshotRead, bytes: [UInt8]?)
   /// A chunk of an incoming snapshot was written.

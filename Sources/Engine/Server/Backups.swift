@@ -10,7 +10,7 @@ import RoostWire
 /// The remainder of a backup whose state was released, which tells the client why.
 private struct CanceledBackup: BackupSource {
   let byteCount: Int
-  let failure: String?
+  let failure: SnapshotFailure?
   let isFinished: Bool
 
   func next(_ budget: inout WorkBudget) -> [UInt8] { [] }
@@ -92,7 +92,7 @@ struct Backups: Sendable {
     encoded: Chunk?,
     now: Instant,
     _ budget: inout WorkBudget
-  ) -> BackupReply? {
+  ) throws(SnapshotFailure) -> BackupReply? {
     guard let index = activeBackups.firstIndex(where: { $0.id == id }) else { return nil }
     activeBackups[index].lastUsedAt = now
     if offset != activeBackups[index].lastOffset || activeBackups[index].lastChunk.isEmpty {
@@ -108,7 +108,7 @@ struct Backups: Sendable {
       activeBackups[index].lastOffset = offset
       if let reason = activeBackups[index].stream.failure {
         activeBackups.remove(at: index)
-        return .failure(Failure(.unsupported, bytes: Array(reason.utf8.prefix(Failure.byteLimit))))
+        throw reason
       }
     }
     return .part(
@@ -125,7 +125,7 @@ struct Backups: Sendable {
       activeBackups[index].isEncoding = false
       activeBackups[index].stream = CanceledBackup(
         byteCount: stream.byteCount,
-        failure: reason,
+        failure: .other(reason),
         isFinished: stream.isFinished
       )
     }
@@ -188,14 +188,17 @@ extension Server {
   ) {
     // The backup may have expired or been lost in a restart.
     var budget = WorkBudget(limit: settings.backupPartWork)
-    let reply = backups.part(of: id, from: offset, encoded: encoded, now: now, &budget)
+    let reply: BackupReply?
+    do {
+      reply = try backups.part(of: id, from: offset, encoded: encoded, now: now, &budget)
+    } catch {
+      log(.error, "backup failed: \(error)")
+      didFailToEncodeState(error)
+      let message = Array(error.description.utf8.prefix(Failure.byteLimit))
+      reply = .failure(Failure(.unsupported, bytes: message))
+    }
     let connection = ConnectionID(token: client.connection)
     if hasConnection(connection) { charge(budget.spent, to: connection) }
-    if case .failure(let failure)? = reply {
-      let reason = String(decoding: failure.bytes, as: UTF8.self)
-      log(.error, "backup failed: \(reason)")
-      didFailToEncodeState(reason)
-    }
     sendReply((reply ?? .failure(Failure(.alreadyAcknowledged))).encoded().span, to: client)
   }
 
@@ -204,8 +207,8 @@ extension Server {
   }
 
   /// Starts a repair if a snapshot or backup failed because the state in memory is corrupt.
-  mutating func didFailToEncodeState(_ reason: String) {
-    guard reason.hasPrefix(StateEncoder.memoryCorruption), !replica.repairCorruptState(now: now)
+  mutating func didFailToEncodeState(_ reason: SnapshotFailure) {
+    guard case .memoryCorruption = reason, !replica.repairCorruptState(now: now)
     else { return }
     log(.error, "\(reason); restart the node to reload its state from disk, and check its RAM")
   }
@@ -249,6 +252,10 @@ extension Server {
       return SnapshotStream(header, of: settings.cluster, from: encoder)
     }
     return settings.makeEtcdSnapshot?(copy, settings.cluster)
-      ?? CanceledBackup(byteCount: 0, failure: "the node has no etcd exporter", isFinished: true)
+      ?? CanceledBackup(
+        byteCount: 0,
+        failure: .other("the node has no etcd exporter"),
+        isFinished: true
+      )
   }
 }

@@ -53,7 +53,7 @@ extension Server {
     case .saveFailed(let reason):
       log(.warning, "failed to save snapshot: \(reason)")
       didFailToEncodeState(reason)
-      didFailToSaveInitialData(reason)
+      didFailToSaveInitialData(reason.description)
     case .scrubbed(let status): recordScrubStatus(status)
     case .received(let snapshot):
       log(.info, "received a snapshot through index \(snapshot.metadata.index)")

@@ -6,7 +6,7 @@ package protocol BackupSource: Sendable {
   /// The number of bytes emitted so far.
   var byteCount: Int { get }
   var isFinished: Bool { get }
-  var failure: String? { get }
+  var failure: SnapshotFailure? { get }
 
   /// Returns the next bytes, which may be empty if the budget ran out.
   mutating func next(_ budget: inout WorkBudget) -> [UInt8]

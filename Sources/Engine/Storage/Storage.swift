@@ -84,7 +84,7 @@ package final class Storage {
   private func save(_ snapshot: SnapshotToSave) {
     let header = SnapshotFileHeader(of: snapshot.state, at: snapshot.mark)
     guard journal.isNewer(header) else {
-      return results.append(.saveFailed(reason: "superseded by a snapshot from the leader"))
+      return results.append(.saveFailed(reason: .other("superseded by a snapshot from the leader")))
     }
     let estimate = snapshot.state.estimatedSnapshotByteCount
     let source = StateEncoder(of: snapshot.state)

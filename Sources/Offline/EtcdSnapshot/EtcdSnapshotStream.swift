@@ -22,7 +22,7 @@ package struct EtcdSnapshotStream: BackupSource {
   package private(set) var byteCount = 0
   package private(set) var isFinished = false
   /// The reason the stream ended early, in which case its output isn't a valid snapshot.
-  package private(set) var failure: String?
+  package private(set) var failure: SnapshotFailure?
 
   private var pass: EtcdDatabaseEncoder
   /// The pass that produces the output, until the first pass has finished.
@@ -93,7 +93,7 @@ package struct EtcdSnapshotStream: BackupSource {
     }
     isFinished = true
     guard pass.writer.reservedPages == reservedPages else {
-      failure = "the encoding of the application's state machine isn't deterministic"
+      failure = .other("the encoding of the application's state machine isn't deterministic")
       return []
     }
     return hasher.value
@@ -122,7 +122,7 @@ private struct EtcdDatabaseEncoder: Sendable {
     writer = BoltWriter(isMeasuring: isMeasuring)
   }
 
-  var failure: String? { exporter.failure }
+  var failure: SnapshotFailure? { exporter.failure }
 
   /// Encodes one item, or returns `false` if the budget ran out or there was a failure.
   mutating func step(_ budget: inout WorkBudget) -> Bool {

@@ -19,7 +19,7 @@ struct PollSummary {
   fileprivate mutating func add(_ event: JournalEvent) {
     switch event {
     case .persisted(let ticket): durableTicket = ticket
-    case .saveFailed(let reason): saveFailure = reason
+    case .saveFailed(let reason): saveFailure = "\(reason)"
     case .rejected(let snapshot, let error): (rejectedSnapshot, rejectionReason) = (snapshot, error)
     case .readEntries(let request, let found): logReads.append((request, found))
     case .readSnapshot(let request, let bytes): snapshotReads.append((request, bytes))

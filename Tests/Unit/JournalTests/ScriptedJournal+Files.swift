@@ -143,7 +143,7 @@ extension ScriptedJournal {
       return Array(bytes[range])
     }
 
-    var failure: String? { fails && chunks.count < 2 ? "unencodable state" : nil }
+    var failure: SnapshotFailure? { fails && chunks.count < 2 ? .other("unencodable state") : nil }
 
     mutating func nextChunk() -> [UInt8]? { chunks.isEmpty ? nil : chunks.removeFirst() }
   }

@@ -203,7 +203,7 @@ final class ScriptedJournal {
       found.map { "read \(format($0.entries, after: $0.previous))" } ?? "read failed"
     case .readSnapshot(_, let bytes): bytes.map { "sends \(format($0))" } ?? "sends nothing"
     case .saved(let snapshot): "saved \(snapshot.header.index)"
-    case .saveFailed(let reason): "save failed: \(reason.prefix { $0 != ";" })"
+    case .saveFailed(let reason): "save failed: \(reason.description.prefix { $0 != ";" })"
     case .wroteChunk(_, let byteCount): "wrote \(byteCount)"
     case .received(let snapshot): "received \(snapshot.header.index)"
     case .rejected(let snapshot, let error):

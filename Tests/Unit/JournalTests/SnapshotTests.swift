@@ -390,7 +390,7 @@ import Testing
   @Test func snapshotStreamReportsSourceFailure() {
     struct Source: SnapshotSource {
       var isExhausted = false
-      var failure: String? { isExhausted ? "the rest can't be written" : nil }
+      var failure: SnapshotFailure? { isExhausted ? .other("the rest can't be written") : nil }
 
       mutating func nextChunk() -> [UInt8]? {
         defer { isExhausted = true }
@@ -399,7 +399,7 @@ import Testing
     }
     var stream = SnapshotStream(Self.makeHeader(1), of: ClusterID(1), from: Source())
     while !stream.next().isEmpty { #expect(!stream.isFinished || stream.failure != nil) }
-    #expect(stream.isFinished && stream.failure == "the rest can't be written")
+    #expect(stream.isFinished && stream.failure == .other("the rest can't be written"))
   }
 
   /// Freeing millions of keys takes seconds, so the event loop must not hold the last reference.

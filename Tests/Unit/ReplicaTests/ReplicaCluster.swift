@@ -201,7 +201,7 @@ struct ReplicaCluster {
       return nil
     case .save:
       failedSnapshots[index] += 1
-      return .saveFailed(reason: "disk full")
+      return .saveFailed(reason: .other("disk full"))
     case .compute(let body): return body()
     // The test disks don't store log entries.
     case .readEntries(let read): return .readEntries(read, found: nil)

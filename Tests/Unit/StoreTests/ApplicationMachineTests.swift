@@ -102,7 +102,7 @@ struct Inventory: StateMachine {
       var encoder = StateEncoder(of: state)
       var decoder = StateDecoder(machine: machine)
       while let chunk = encoder.nextChunk() { try decoder.add(chunk) }
-      if let failure = encoder.failure { throw ValueDecodingError(failure) }
+      if let failure = encoder.failure { throw ValueDecodingError("\(failure)") }
       return try decoder.finish()
     }
   }
@@ -240,7 +240,7 @@ struct Inventory: StateMachine {
     _ = try fixture.apply(-1)
     var encoder = StateEncoder(of: fixture.state)
     while encoder.nextChunk() != nil {}
-    #expect(encoder.failure?.contains("cannot decode its own snapshot part") == true)
+    #expect(encoder.failure?.description.contains("cannot decode its own snapshot part") == true)
   }
 
   /// Encoding failures must be reported instead of trapping.

@@ -100,7 +100,8 @@ import Testing
       .storeBytes(of: 0, toByteOffset: record.headerByteCount + 1, as: UInt8.self)
     var encoder = StateEncoder(of: driver.state)
     while encoder.nextChunk() != nil {}
-    #expect(encoder.failure?.hasPrefix(StateEncoder.memoryCorruption) == true)
+    let detail = "checksum mismatch in a record from revision \(record.modified)"
+    #expect(encoder.failure == .memoryCorruption(detail))
   }
 
   // Invariants: K9.

@@ -101,7 +101,7 @@ extension Journal {
     snapshots.isSaving = false
     let files = [FileName.temporary(FileName.snapshot(index))]
     if let error = completion.error {
-      events.append(.saveFailed(reason: "\(error)"))
+      events.append(.saveFailed(reason: .other("\(error)")))
       return didFailSnapshot(files, error)
     }
     guard let job = completion.work as? SaveSnapshotJob else { return }
@@ -112,7 +112,7 @@ extension Journal {
     let snapshot = job.snapshot
     // A snapshot received during the save may have superseded this one.
     guard isNewer(snapshot.header) else {
-      events.append(.saveFailed(reason: "superseded by a snapshot from the leader"))
+      events.append(.saveFailed(reason: .other("superseded by a snapshot from the leader")))
       return index == newestIndex ? () : discard(FileName.snapshot(index))
     }
     events.append(.saved(snapshot))

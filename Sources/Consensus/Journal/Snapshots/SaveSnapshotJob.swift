@@ -14,7 +14,7 @@ struct SaveSnapshotJob: DiskWork {
   private var bytesSinceSync = 0
   private var operations: ArraySlice<DiskOperation> = []
   /// The reason the state couldn't be encoded, in which case the partial file is unusable.
-  private(set) var failure: String?
+  private(set) var failure: SnapshotFailure?
 
   init(
     _ header: SnapshotFileHeader,
@@ -56,7 +56,7 @@ struct SaveSnapshotJob: DiskWork {
       progress(snapshot.byteCount)
       try Journal.mapDiskError { () throws(DiskError) in try disk.perform(operation) }
     }
-    if let failure { throw .unusableState(failure) }
+    if let failure { throw .unusableState(failure.description) }
   }
 
   private mutating func addNextChunk() {

@@ -59,9 +59,9 @@ package protocol SnapshotSource: Sendable {
   /// Returns the next chunk, or `nil` if there are no more.
   mutating func nextChunk() -> [UInt8]?
   /// The reason encoding stopped early, in which case the snapshot must be discarded.
-  var failure: String? { get }
+  var failure: SnapshotFailure? { get }
 }
 
 extension SnapshotSource {
-  package var failure: String? { nil }
+  package var failure: SnapshotFailure? { nil }
 }

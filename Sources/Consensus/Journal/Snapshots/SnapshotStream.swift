@@ -22,7 +22,7 @@ package struct SnapshotStream: Sendable {
   package var byteCount: Int { encoder.byteCount }
 
   /// The reason the stream ended early, in which case its output isn't a valid snapshot.
-  package var failure: String? { source.failure }
+  package var failure: SnapshotFailure? { source.failure }
 
   /// Returns the next bytes, which are empty only if the stream has ended.
   package mutating func next() -> [UInt8] {

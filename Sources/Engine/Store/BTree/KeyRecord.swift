@@ -143,13 +143,11 @@ import RoostBase
   var key: [UInt8] { withKey { $0.copied() } }
   var value: [UInt8] { withValue { $0.copied() } }
 
-  /// A description of the corruption if the key and value no longer match their checksum.
-  var corruption: String? {
+  /// The failure to report if the key and value no longer match their checksum.
+  var corruption: SnapshotFailure? {
     let actual = withKey { key in withValue { Self.checksum(of: key, $0) } }
     guard actual != checksum else { return nil }
-    return """
-      \(StateEncoder.memoryCorruption): checksum mismatch in a record from revision \(modified)
-      """
+    return .memoryCorruption("checksum mismatch in a record from revision \(modified)")
   }
 
   /// Calls `body` with the bytes of the key.

@@ -25,9 +25,6 @@ package struct StateEncoder: Sendable {
   /// The target distance between markers, which is how much more than a gap a salvage loses.
   private static let markerInterval = 1 << 14
 
-  /// The start of a ``failure`` that indicates that the state in memory is corrupt.
-  package static let memoryCorruption = "memory corruption detected"
-
   private var state: ReplicatedState
   /// The hash of the state that the stream decodes to.
   package let stateHash: UInt64
@@ -54,7 +51,7 @@ package struct StateEncoder: Sendable {
   /// The unwritten bytes of the current state machine part.
   private var pendingPart: ArraySlice<UInt8> = []
   /// The reason that encoding failed, or `nil` if it hasn't failed.
-  package private(set) var failure: String?
+  package private(set) var failure: SnapshotFailure?
 
   /// Creates an encoder for a point-in-time copy of `state`.
   package init(of state: ReplicatedState) {
@@ -152,7 +149,7 @@ package struct StateEncoder: Sendable {
 
   private mutating func writeRecords(into chunk: inout [UInt8]) -> Bool {
     while chunk.count < runEnd {
-      var (hash, corruption): (UInt64, String?) = (0, nil)
+      var (hash, corruption): (UInt64, SnapshotFailure?) = (0, nil)
       let hasRecord = records.next { [isBackup] record in
         guard !isBackup || !record.isTombstone else { return }
         if !record.isTombstone { hash = record.hash }
@@ -163,7 +160,7 @@ package struct StateEncoder: Sendable {
       recordHash &+= hash
       failure = corruption
       if !hasRecord, recordHash != state.keyspace.hash {
-        failure = "\(Self.memoryCorruption): the keys do not match the state hash"
+        failure = .memoryCorruption("the keys do not match the state hash")
       }
       guard hasRecord, failure == nil else { return true }
     }
@@ -308,7 +305,7 @@ package struct StateEncoder: Sendable {
       }
       return false
     } catch {
-      failure = "failed to encode the application's state machine: \(error)"
+      failure = .other("failed to encode the application's state machine: \(error)")
       return true
     }
   }

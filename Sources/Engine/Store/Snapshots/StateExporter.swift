@@ -23,7 +23,7 @@ package struct StateExporter: Sendable {
   /// Whether keys include their values, which aren't needed to measure the output.
   package var includesValues = true
   /// The reason that the export failed, or `nil` if it hasn't failed.
-  package private(set) var failure: String?
+  package private(set) var failure: SnapshotFailure?
 
   /// The state without its keys.
   private let otherState: ReplicatedState
@@ -82,7 +82,7 @@ package struct StateExporter: Sendable {
 
   private mutating func finishSection() -> Item? {
     guard remainingHash == 0 else {
-      failure = "\(StateEncoder.memoryCorruption): the keys do not match the state hash"
+      failure = .memoryCorruption("the keys do not match the state hash")
       return nil
     }
     sorter = BatchSorter(capacity: sorter.capacity)
