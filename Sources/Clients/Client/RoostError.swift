@@ -39,6 +39,8 @@ public struct RoostError: Error, Sendable, Hashable, CustomStringConvertible {
     package let address: String
     /// The most recent error message, or `nil` if the endpoint hasn't failed.
     package let failure: String?
+    /// The code with which the node refused to report its status, if that was the failure.
+    var denial: ErrorCode?
   }
 
   /// The categories of client errors.
@@ -187,7 +189,7 @@ extension RoostError {
   /// A node that rejected the caller is running, so its error takes precedence.
   package static func unreachable(_ endpoints: [EndpointFailure]) -> RoostError {
     for code in [ErrorCode.permissionDenied, .notAuthenticated] {
-      if let reason = endpoints.compactMap(\.failure).first(where: { $0.hasPrefix(code.message) }) {
+      if let reason = endpoints.first(where: { $0.denial == code })?.failure {
         return RoostError(.permissionDenied, reason, number: code.rawValue)
       }
     }

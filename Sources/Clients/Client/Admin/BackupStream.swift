@@ -83,11 +83,12 @@ extension Admin {
       guard let node = report.status else { return 0 }
       return request == .begin && node.role == .leader ? 0 : node.applied + 1
     }
-    let reports = await status()
+    let responses = await cluster.memberReports()
+    let reports = responses.map(\.report)
     // A node that withholds its status is tried too, so that its error names the right permission.
-    let candidates = reports.enumerated().filter { _, report in
+    let candidates = reports.enumerated().filter { endpoint, report in
       report.status.map { $0.role != .nonMember }
-        ?? report.failure?.hasPrefix(ErrorCode.permissionDenied.message) ?? false
+        ?? (responses[endpoint].denial == .permissionDenied)
     }
     if Set(candidates.compactMap(\.element.status?.identity)).count > 1 {
       throw RoostError(.invalid, "the endpoints belong to different clusters; list only one")

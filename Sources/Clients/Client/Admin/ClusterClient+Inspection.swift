@@ -50,7 +50,10 @@ extension ClusterClient {
   /// Requests the status of particular endpoints, and retries timeouts until a member responds.
   ///
   /// Nothing is retried after that, so a dead member adds little time.
-  func survey(_ calls: [CallKind], until deadline: ClientClock.Instant) async -> [CallResult] {
+  private func survey(
+    _ calls: [CallKind],
+    until deadline: ClientClock.Instant
+  ) async -> [CallResult] {
     var results = await surveyOnce(calls, within: clock.now.duration(to: deadline))
     // A refusal is final too, except that a name may have another address.
     var shouldRetry =
@@ -65,6 +68,14 @@ extension ClusterClient {
       shouldRetry = !configuration.failsFast && clock.now < deadline && isWaitingForMember(results)
     }
     return results
+  }
+
+  /// Returns each endpoint's report, and the code with which it denied the request, if it did.
+  package func memberReports() async -> [(report: MemberReport, denial: ErrorCode?)] {
+    let addresses = configuration.endpoints
+    let calls = addresses.indices.map { CallKind.status(endpoint: $0) }
+    let results = await survey(calls, until: callDeadline)
+    return zip(addresses, results).map { (MemberReport(address: $0, $1), $1.denial) }
   }
 
   /// Returns whether only empty nodes have responded, if any, while some endpoint has timed out.
@@ -103,7 +114,8 @@ extension ClusterClient {
       let clusterResult = results[2 * index + 1]
       let address = configuration.endpoints[index]
       guard let node = nodeResult.nodeStatus else {
-        failures.append(.init(address: address, failure: nodeResult.failureMessage(at: address)))
+        let message = nodeResult.failureMessage(at: address)
+        failures.append(.init(address: address, failure: message, denial: nodeResult.denial))
         continue
       }
       merger.add(node, from: address)
@@ -182,6 +194,15 @@ extension CallResult {
   var nodeStatus: NodeStatus? {
     guard case .replied(let bytes) = self else { return nil }
     return try? NodeStatus(decodingAll: bytes)
+  }
+
+  /// The code with which a node refused to report its status to this caller, if it did.
+  var denial: ErrorCode? {
+    guard nodeStatus == nil, case .replied(let bytes) = self,
+      case .failure(let failure)? = try? Reply(decodingAll: bytes),
+      failure.code == .permissionDenied || failure.code == .notAuthenticated
+    else { return nil }
+    return failure.code
   }
 
   /// Returns the error message for a call to `address` that didn't produce a node status.

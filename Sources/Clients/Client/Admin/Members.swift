@@ -57,10 +57,7 @@ extension Admin {
   ///
   /// - Returns: One report per endpoint, in configuration order.
   public func status() async -> [MemberReport] {
-    let addresses = cluster.configuration.endpoints
-    let calls = addresses.indices.map { CallKind.status(endpoint: $0) }
-    let results = await cluster.survey(calls, until: cluster.callDeadline)
-    return zip(addresses, results).map { MemberReport(address: $0, $1) }
+    await cluster.memberReports().map(\.report)
   }
 
   /// Applies the given updates as a single membership change.

@@ -110,14 +110,14 @@ private struct ClusterCreation {
   /// Lists every endpoint as a member, and returns the endpoint with the lowest ID.
   private mutating func findEmptyNodes() async throws -> Int {
     while true {
-      let reports = await cluster.admin.status()
+      let responses = await cluster.memberReports()
+      let reports = responses.map(\.report)
       let nodes = reports.compactMap { report in report.status.map { (report.address, $0) } }
       if let (address, node) = nodes.first(where: { !$0.1.members.isEmpty }) {
         throw refusal("node \(node.id) at \(address) already has data")
       }
       // Only a node that has users denies its status.
-      let denials = [ErrorCode.notAuthenticated.message, ErrorCode.permissionDenied.message]
-      for report in reports where denials.contains(where: (report.failure ?? "").hasPrefix) {
+      if let report = responses.first(where: { $0.denial != nil })?.report {
         throw refusal("the node at \(report.address) already has data")
       }
       if let report = reports.first(where: { $0.status == nil }) {
