@@ -39,17 +39,18 @@ package struct EncodedPage: Sendable {
   /// The cursor for the next page, or `nil` if this is the last page.
   package private(set) var next: [UInt8]?
 
-  /// Decodes a reply of kind 3 or 4, and calls `visit` with each of its entries.
+  /// Decodes a value or a page, and calls `visit` with each of its entries.
   package init(
     decodingAll reply: borrowing Span<UInt8>,
     _ visit: (Entry) -> Void
   ) throws(WireError) {
     var input = reply.extracting(...)
-    let (code, kind) = (try input.read(UInt16.self), try input.read(UInt8.self))
-    guard code == 0, kind == 3 || kind == 4 else { throw .invalid("reply kind") }
+    let code = try input.read(UInt16.self)
+    let kind = Reply.Kind(rawValue: try input.read())
+    guard code == 0, kind == .value || kind == .page else { throw .invalid("reply kind") }
     revision = try Revision(decoding: &input)
     let entryCount: UInt32
-    if kind == 3 {
+    if kind == .value {
       entryCount = try input.readFlag("presence") ? 1 : 0
     } else {
       _ = try input.read(UInt64.self)

@@ -1,6 +1,30 @@
 package import RoostBase
 
 extension Reply: WireCodable {
+  /// The byte that identifies a successful reply.
+  enum Kind: UInt8 {
+    case done = 0
+    case written = 1
+    case deleted = 2
+    case value = 3
+    case page = 4
+    case transaction = 5
+    case sessionOpened = 6
+    case leaseGranted = 7
+    case renewed = 8
+    case lock = 9
+    case released = 10
+    case outcome = 11
+    case watching = 12
+    case boundedRead = 13
+    case machine = 14
+    case deferred = 15
+    case grants = 16
+
+    /// The first of the values that identify an ``Inspection``.
+    static let firstInspection: UInt8 = 32
+  }
+
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     try self.init(decoding: &input, depth: CommandLimits.nestingDepth + 2)
   }
@@ -14,36 +38,37 @@ extension Reply: WireCodable {
     }
     input = lookahead
     let kind = try input.read(UInt8.self)
-    switch kind {
-    case 0: self = .done
-    case 1: self = .written(try WriteReply(decoding: &input))
-    case 2: self = .deleted(try DeleteReply(decoding: &input))
-    case 3:
+    switch Kind(rawValue: kind) {
+    case .done: self = .done
+    case .written: self = .written(try WriteReply(decoding: &input))
+    case .deleted: self = .deleted(try DeleteReply(decoding: &input))
+    case .value:
       let revision = try Revision(decoding: &input)
       let isPresent = try input.readFlag("presence")
       self = .value(revision: revision, isPresent ? try KeyValue(decoding: &input) : nil)
-    case 4: self = .page(try Page(decoding: &input))
-    case 5: self = .transaction(try TransactionReply(decoding: &input, depth: depth - 1))
-    case 6: self = .sessionOpened(try OpenSessionReply(decoding: &input))
-    case 7: self = .leaseGranted(id: try input.read(), ttl: try input.read())
-    case 8:
+    case .page: self = .page(try Page(decoding: &input))
+    case .transaction: self = .transaction(try TransactionReply(decoding: &input, depth: depth - 1))
+    case .sessionOpened: self = .sessionOpened(try OpenSessionReply(decoding: &input))
+    case .leaseGranted: self = .leaseGranted(id: try input.read(), ttl: try input.read())
+    case .renewed:
       var results: [Bool] = []
       for _ in 0..<(try input.read(UInt32.self)) { results.append(try input.readFlag("renewal")) }
       self = .renewed(results)
-    case 9: self = .lock(try LockState(decoding: &input))
-    case 10: self = .released
-    case 11: self = .outcome(try OutcomeReply(decoding: &input, depth: depth - 1))
-    case 12: self = .watching(from: try Revision(decoding: &input))
-    case 13:
+    case .lock: self = .lock(try LockState(decoding: &input))
+    case .released: self = .released
+    case .outcome: self = .outcome(try OutcomeReply(decoding: &input, depth: depth - 1))
+    case .watching: self = .watching(from: try Revision(decoding: &input))
+    case .boundedRead:
       self = .boundedRead(age: try input.read(), try Reply(decoding: &input, depth: depth - 1))
-    case 14: self = .machine(try MachineReply(decoding: &input))
-    case 15: self = .deferred(try DeferredReply(decoding: &input, depth: depth - 1))
-    case 16:
+    case .machine: self = .machine(try MachineReply(decoding: &input))
+    case .deferred: self = .deferred(try DeferredReply(decoding: &input, depth: depth - 1))
+    case .grants:
       var statuses: [GrantStatus] = []
       for _ in 0..<(try input.read(UInt32.self)) { statuses.append(try input.readCase("grant")) }
       self = .grants(statuses)
-    case 32...: self = .inspection(try Inspection(kind: kind, decoding: &input))
-    default: throw .invalid("reply kind")
+    case nil where kind >= Kind.firstInspection:
+      self = .inspection(try Inspection(kind: kind, decoding: &input))
+    case nil: throw .invalid("reply kind")
     }
   }
 
@@ -85,30 +110,29 @@ extension Reply: WireCodable {
 
   private var kind: UInt8 {
     switch self {
-    case .failure, .done: 0
-    case .written: 1
-    case .deleted: 2
-    case .value: 3
-    case .page: 4
-    case .transaction: 5
-    case .sessionOpened: 6
-    case .leaseGranted: 7
-    case .renewed: 8
-    case .lock: 9
-    case .released: 10
-    case .outcome: 11
-    case .watching: 12
-    case .boundedRead: Self.boundedReadKind
-    case .machine: 14
-    case .deferred: 15
-    case .grants: 16
+    case .failure, .done: Kind.done.rawValue
+    case .written: Kind.written.rawValue
+    case .deleted: Kind.deleted.rawValue
+    case .value: Kind.value.rawValue
+    case .page: Kind.page.rawValue
+    case .transaction: Kind.transaction.rawValue
+    case .sessionOpened: Kind.sessionOpened.rawValue
+    case .leaseGranted: Kind.leaseGranted.rawValue
+    case .renewed: Kind.renewed.rawValue
+    case .lock: Kind.lock.rawValue
+    case .released: Kind.released.rawValue
+    case .outcome: Kind.outcome.rawValue
+    case .watching: Kind.watching.rawValue
+    case .boundedRead: Kind.boundedRead.rawValue
+    case .machine: Kind.machine.rawValue
+    case .deferred: Kind.deferred.rawValue
+    case .grants: Kind.grants.rawValue
     case .inspection(let inspection): inspection.kind
     }
   }
 }
 
 extension Reply {
-  private static let boundedReadKind: UInt8 = 13
   private static let boundedReadHeaderSize = 11
 
   /// Appends the header of a bounded read reply.
@@ -116,7 +140,7 @@ extension Reply {
   /// The caller must then append the query's reply and call ``endBoundedRead(at:in:)``.
   package static func beginBoundedRead(age: UInt64, in output: inout [UInt8]) {
     output.append(littleEndian: UInt16(0))
-    output.append(boundedReadKind)
+    output.append(Kind.boundedRead.rawValue)
     output.append(littleEndian: age)
   }
 
@@ -138,12 +162,12 @@ extension Reply {
 
   package static func revision(in input: inout Span<UInt8>) throws(WireError) -> Revision? {
     guard try input.read(UInt16.self) == 0 else { return nil }
-    switch try input.read(UInt8.self) {
-    case 1:
+    switch Kind(rawValue: try input.read()) {
+    case .written:
       _ = try input.read(UInt8.self)
       return try Revision(decoding: &input)
-    case 2...5: return try Revision(decoding: &input)
-    case boundedReadKind:
+    case .deleted, .value, .page, .transaction: return try Revision(decoding: &input)
+    case .boundedRead:
       _ = try input.read(UInt64.self)
       return try revision(in: &input)
     default: return nil

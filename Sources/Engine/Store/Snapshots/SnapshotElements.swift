@@ -169,30 +169,43 @@ extension LockEntryList: WireCodable {
 }
 
 extension LockRecord: SnapshotElement {
+  private struct Flags: OptionSet {
+    let rawValue: UInt8
+
+    static let isExclusive = Flags(rawValue: 1)
+    static let hasClaimTimer = Flags(rawValue: 2)
+    static let hasDelayUser = Flags(rawValue: 4)
+    static let isAdvanceDue = Flags(rawValue: 8)
+    static let all: Flags = [.isExclusive, .hasClaimTimer, .hasDelayUser, .isAdvanceDue]
+  }
+
   init(decoding input: inout Span<UInt8>) throws(WireError) {
     name = try input.readLockName()
     totalPermits = try input.read()
     usedPermits = try input.read()
-    let flags = try input.read(UInt8.self)
-    guard flags < 16 else { throw .invalid("lock flags") }
-    isAdvanceDue = flags & 8 != 0
-    isExclusive = flags & 1 != 0
+    let flags = Flags(rawValue: try input.read())
+    guard flags.isSubset(of: .all) else { throw .invalid("lock flags") }
+    isAdvanceDue = flags.contains(.isAdvanceDue)
+    isExclusive = flags.contains(.isExclusive)
     holders = try LockEntryList(decoding: &input)
     waiters = try LockEntryList(decoding: &input)
     multiLockWaiters = Int(try input.read(UInt32.self))
     lockDelayDeadline = try input.read()
     revokedThrough = try input.read()
-    claimTimer = flags & 2 == 0 ? 0 : try input.read()
-    delayUser = flags & 4 == 0 ? nil : try input.read(UInt64.self)
+    claimTimer = flags.contains(.hasClaimTimer) ? try input.read() : 0
+    delayUser = flags.contains(.hasDelayUser) ? try input.read(UInt64.self) : nil
   }
 
   func encode(into output: inout [UInt8]) {
     output.append(short: name)
     output.append(littleEndian: totalPermits)
     output.append(littleEndian: usedPermits)
-    var flags: UInt8 = (isExclusive ? 1 : 0) | (claimTimer == 0 ? 0 : 2)
-    if isAdvanceDue { flags |= 8 }
-    output.append(delayUser == nil ? flags : flags | 4)
+    var flags: Flags = []
+    if isExclusive { flags.insert(.isExclusive) }
+    if claimTimer != 0 { flags.insert(.hasClaimTimer) }
+    if delayUser != nil { flags.insert(.hasDelayUser) }
+    if isAdvanceDue { flags.insert(.isAdvanceDue) }
+    output.append(flags.rawValue)
     holders.encode(into: &output)
     waiters.encode(into: &output)
     output.append(littleEndian: UInt32(multiLockWaiters))
