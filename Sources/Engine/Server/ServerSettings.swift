@@ -69,7 +69,7 @@ package struct ServerSettings: Sendable {
   /// The memory that each connection may use without counting toward `maxClientBufferBytes`.
   package var clientAllowanceBytes = 16 << 10
   /// The number of connections that may exceed `maxClientBufferBytes` to finish a large request.
-  package var maxOverdrafts = 4
+  package var maxBufferLoans = 4
   /// The number of deferred queries at which a client that isn't reading can't add more.
   package var maxDeferredQueries = 256
   /// The maximum number of connections that send watch events in one turn.

@@ -81,7 +81,7 @@ package struct SimulatedLimit {
   /// The limits that only a ``PipelineDriver`` reaches, along with those that it needs for that.
   fileprivate static var pipelineLimits: [SimulatedLimit] {
     let names = [
-      "client memory", "overdrafts", "deferred queries", "read-ahead", "unauthenticated memory",
+      "client memory", "buffer loans", "deferred queries", "read-ahead", "unauthenticated memory",
     ]
     return all.filter { names.contains($0.name) }
   }
@@ -113,7 +113,7 @@ package struct SimulatedLimit {
       Self("outbox bytes", \.server.outboxByteLimit, 500...20_000),
       Self("client memory", \.server.maxClientBufferBytes, 1000...50_000),
       Self("memory per connection", \.server.clientAllowanceBytes, 200...4000),
-      Self("overdrafts", \.server.maxOverdrafts, 1...1),
+      Self("buffer loans", \.server.maxBufferLoans, 1...1),
       Self("deferred queries", \.server.maxDeferredQueries, 1...2),
       Self("event sends per turn", \.server.eventSendLimit, 1...1),
       Self("request backlog", \.server.requestBacklogBytes, 1...2000),

@@ -72,7 +72,7 @@ import Testing
     let stalled = try (0..<12).map { _ in try node.connect(as: "app") }
     node.driver.blockedConnections = Set(stalled)
     for id in stalled { _ = try node.exchange(.gets("a", count: 10), on: id) }
-    let bound = poolSize + (1 + node.driver.server.settings.maxOverdrafts) * Self.valueSize
+    let bound = poolSize + (1 + node.driver.server.settings.maxBufferLoans) * Self.valueSize
     #expect((poolSize...bound).contains(node.driver.server.clientMemoryByteCount))
 
     // Small requests are unaffected, and a large one waits until stalled clients are closed.
@@ -92,11 +92,11 @@ import Testing
     #expect(node.driver.closed.isEmpty)
   }
 
-  @Test func tricklingUploadsDoNotKeepOverdraftsForever() throws {
+  @Test func tricklingUploadsDoNotKeepLoansForever() throws {
     var node = try Self.node(poolSize: 1 << 20)
     let ids = try (0..<8).map { _ in try node.connect(as: "app") }
     let upload = node.frame(.put("a", byteCount: 1_000_000))
-    // The first four fill the pool, and the others take the overdrafts.
+    // The first four fill the pool, and the others take the loans.
     for (index, id) in ids.enumerated() {
       _ = try node.exchange(Array(upload.prefix(index < 4 ? 290_000 : 50_000)), on: id)
     }

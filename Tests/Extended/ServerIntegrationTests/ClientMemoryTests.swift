@@ -164,7 +164,7 @@ import Testing
     #expect(try watch(1, on: node.connect(as: "app")) == [nil])
   }
 
-  @Test mutating func oneUserCannotTakeAllOverdrafts() throws {
+  @Test mutating func oneUserCannotTakeAllLoans() throws {
     let ids = try (0..<12).map { _ in try node.connect(as: "reader") }
     let upload = node.frame(.put("a", byteCount: 1_000_000))
     for id in ids { node.driver.receive(Array(upload.prefix(900_000)), on: id) }

@@ -34,7 +34,7 @@ import Testing
     Self.expectCrossed(with: clients) {
       $0.maxClientBufferBytes = 300_000
     } lowering: {
-      $0.maxOverdrafts = 1
+      $0.maxBufferLoans = 1
     }
   }
 

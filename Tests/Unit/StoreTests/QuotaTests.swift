@@ -211,7 +211,7 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
   }
 
   @Test(arguments: [true, false])
-  func cleanupCannotOverdrawSessionRepliesWithoutBound(aborts: Bool) throws {
+  func cleanupCannotExceedReplyQuotaWithoutBound(aborts: Bool) throws {
     var driver = try Self.makeDriver { $0.totalStoredReplyBytes = 3000 }
     let anna = try driver.setUser("anna", ["lock"])
     let session = try driver.openSession(as: anna)

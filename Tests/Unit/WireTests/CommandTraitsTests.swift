@@ -30,7 +30,7 @@ import Testing
     #expect(kinds(where: \.isRenewal) == renewals)
     #expect(kinds(where: \.isRecurring) == renewals.union([.acquire]))
     #expect(
-      kinds(where: \.mayOverdraw)
+      kinds(where: \.mayOverdrawRateLimit)
         == renewals.union([.closeSession, .release, .releaseGrant, .revokeLease])
     )
     #expect(kinds(where: \.isEssential) == essential)

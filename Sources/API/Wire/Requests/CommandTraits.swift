@@ -30,7 +30,7 @@ package struct CommandTraits: Hashable, Sendable {
   /// Whether clients need the command to free resources or to recover from a full reply cache.
   package var isEssential = false
   /// Whether the command may overdraw the rate limit of a user who holds what it names.
-  package var mayOverdraw = false
+  package var mayOverdrawRateLimit = false
   /// Whether the command is audited even when writes aren't.
   package var isAdministrative = false
   /// Whether the command changes a user, a token, or the auth setting.
@@ -54,11 +54,11 @@ extension CommandKind {
     case .openSession: CommandTraits(cost: .low, isEssential: true)
     case .grantLease, .grantNamedLease: CommandTraits(cost: .low, growth: .always)
     case .keepAlive, .keepAliveWithGrants, .renewLeases, .renewGrant:
-      CommandTraits(cost: .low, isRenewal: true, isRecurring: true, mayOverdraw: true)
+      CommandTraits(cost: .low, isRenewal: true, isRecurring: true, mayOverdrawRateLimit: true)
     case .closeSession, .releaseGrant, .revokeLease:
-      CommandTraits(cost: .high, isEssential: true, mayOverdraw: true)
+      CommandTraits(cost: .high, isEssential: true, mayOverdrawRateLimit: true)
     case .acquire: CommandTraits(cost: .lock, isRecurring: true)
-    case .release: CommandTraits(cost: .lock, isEssential: true, mayOverdraw: true)
+    case .release: CommandTraits(cost: .lock, isEssential: true, mayOverdrawRateLimit: true)
     case .cancelAcquire: CommandTraits(cost: .lock, isEssential: true)
     case .forceRelease, .configure:
       CommandTraits(cost: .high, isEssential: true, isAdministrative: true)

@@ -76,7 +76,7 @@ extension Server {
     var limiter = rateLimiters[limits] ?? RateLimiter()
     if !limiter.admit(cost, limits, now: now) {
       let isQuery = request.kind == .query && request.isTranslated
-      guard isQuery || client.commandKind?.traits.mayOverdraw == true,
+      guard isQuery || client.commandKind?.traits.mayOverdrawRateLimit == true,
         limiter.overdraw(cost, limits, now: now),
         let subject = isQuery ? Self.renewal(after: body) : try? Request(decodingAll: body),
         replica.state.isHeld(by: limits.user, subjectOf: subject)

@@ -33,8 +33,8 @@ struct MemoryCharge: Equatable, Sendable {
 /// its *allowance*, count as state too, but are never refused.
 ///
 /// *Buffers* beyond the allowance wait instead. While they fill their part of the pool, a
-/// connection that needs more must wait for an *overdraft*, unless its user holds few of them. Only
-/// a few overdrafts exist at a time, which keeps memory bounded and lets large requests finish.
+/// connection that needs more must wait for a *buffer loan*, unless its user holds few of them. Only
+/// a few loans exist at a time, which keeps memory bounded and lets large requests finish.
 struct ClientMemoryPool: Sendable {
   struct User: Hashable, Sendable {
     let id: UInt64
@@ -60,7 +60,7 @@ struct ClientMemoryPool: Sendable {
   let byteLimit: Int
   let allowance: Int
   private let backlogByteCount: Int
-  private let maxOverdrafts: Int
+  private let maxBufferLoans: Int
   private let userCeiling: Int
   /// The size of the users' buffers beyond the allowances.
   private(set) var byteCount = 0
@@ -72,7 +72,7 @@ struct ClientMemoryPool: Sendable {
   var requestByteCount = 0
   /// The last time at which the buffers held up neither watches nor small requests.
   var availableAt = Instant.distantFuture
-  private(set) var overdrafts: [(id: ConnectionID, account: AccountID)] = []
+  private(set) var loans: [(id: ConnectionID, account: AccountID)] = []
 
   /// The charges for the requests in flight whose connections have closed.
   private var orphanedCharges: [ConnectionID: MemoryCharge] = [:]
@@ -80,14 +80,14 @@ struct ClientMemoryPool: Sendable {
   private var accounts = [Account](repeating: Account(), count: AccountID.strangers.index + 1)
   private var accountsByUser: [User: AccountID] = [:]
   private var freeAccounts: [AccountID] = []
-  /// The accounts that have waiters, in the order in which they get overdrafts.
+  /// The accounts that have waiters, in the order in which they get loans.
   private var waitingAccounts = FIFOQueue<AccountID>()
   /// The number of connections of the users that aren't admins.
   private var ordinaryConnectionCount = 0
 
   init(_ settings: ServerSettings) {
     (byteLimit, allowance) = (settings.maxClientBufferBytes, settings.clientAllowanceBytes)
-    (backlogByteCount, maxOverdrafts) = (settings.requestBacklogBytes, settings.maxOverdrafts)
+    (backlogByteCount, maxBufferLoans) = (settings.requestBacklogBytes, settings.maxBufferLoans)
     (stateByteLimit, userCeiling) = (settings.maxClientStateBytes, settings.maxUserStateBytes)
   }
 
@@ -125,7 +125,7 @@ struct ClientMemoryPool: Sendable {
 
   /// Releases a closed connection's charge, except for `byteCount` bytes of requests in flight.
   ///
-  /// Its overdraft stays too, or a client could get another one by reconnecting.
+  /// Its loan stays too, or a client could get another one by reconnecting.
   mutating func release(_ charge: MemoryCharge, of id: ConnectionID, keeping byteCount: Int) {
     countConnections(-1, in: charge.account)
     accounts[charge.account.index].orphanCount += 1
@@ -147,7 +147,7 @@ struct ClientMemoryPool: Sendable {
     orphanedCharges[id] = nil
     // A dictionary keeps its capacity, which nobody would be charged for.
     if orphanedCharges.isEmpty { orphanedCharges = [:] }
-    endOverdraft(of: id)
+    endLoan(of: id)
     accounts[charge.account.index].orphanCount -= 1
     removeIfUnused(charge.account)
   }
@@ -235,7 +235,7 @@ struct ClientMemoryPool: Sendable {
   ///
   /// Choosing the largest user instead would let a smaller one have it disconnected. The grants
   /// shrink in proportion if the state is over a limit that is below `fullLimit`.
-  func overdrawnAccount(fullLimit: Int) -> (id: AccountID, byteLimit: Int)? {
+  func accountOverLimit(fullLimit: Int) -> (id: AccountID, byteLimit: Int)? {
     let free = stateByteLimit - stateByteCount
     let scale = free < 0 ? Double(stateByteLimit) / Double(fullLimit) : 1
     var worst = (id: AccountID.members, excess: 0)
@@ -278,11 +278,11 @@ struct ClientMemoryPool: Sendable {
     accounts[account.index].waiters.append(id)
   }
 
-  /// Dequeues a connection that may continue, which needs an overdraft if its account has no room.
+  /// Dequeues a connection that may continue, which needs a loan if its account has no room.
   mutating func nextWaiter() -> ConnectionID? {
     for _ in 0..<waitingAccounts.count {
       guard let account = waitingAccounts.popFirst() else { break }
-      let mayWake = hasBufferRoom(for: account) || mayOverdraw(account)
+      let mayWake = hasBufferRoom(for: account) || mayGrantLoan(to: account)
       let id = mayWake ? accounts[account.index].waiters.popFirst() : nil
       if !accounts[account.index].waiters.isEmpty { waitingAccounts.append(account) }
       if let id { return id }
@@ -290,24 +290,24 @@ struct ClientMemoryPool: Sendable {
     return nil
   }
 
-  /// Returns whether an account may get another overdraft.
+  /// Returns whether an account may get another loan.
   ///
   /// One user can't take them all, because the first of each account comes from a second set.
-  private func mayOverdraw(_ id: AccountID) -> Bool {
-    guard overdrafts.contains(where: { $0.account == id }) else {
-      return overdrafts.count < 2 * maxOverdrafts
+  private func mayGrantLoan(to id: AccountID) -> Bool {
+    guard loans.contains(where: { $0.account == id }) else {
+      return loans.count < 2 * maxBufferLoans
     }
-    return overdrafts.count < maxOverdrafts && byteCount < 2 * byteLimit
+    return loans.count < maxBufferLoans && byteCount < 2 * byteLimit
   }
 
-  /// Returns whether an overdraft must end, because there is only room for each account's first.
-  func isSurplus(overdraftOf id: ConnectionID, in account: AccountID) -> Bool {
-    byteCount >= 2 * byteLimit && overdrafts.first { $0.account == account }?.id != id
+  /// Returns whether a loan must end, because there is only room for each account's first.
+  func isSurplus(loanOf id: ConnectionID, in account: AccountID) -> Bool {
+    byteCount >= 2 * byteLimit && loans.first { $0.account == account }?.id != id
   }
 
-  mutating func grantOverdraft(to id: ConnectionID, of account: AccountID) {
-    overdrafts.append((id, account))
+  mutating func grantLoan(to id: ConnectionID, of account: AccountID) {
+    loans.append((id, account))
   }
 
-  mutating func endOverdraft(of id: ConnectionID) { overdrafts.removeAll { $0.id == id } }
+  mutating func endLoan(of id: ConnectionID) { loans.removeAll { $0.id == id } }
 }

@@ -38,10 +38,10 @@ struct FlowControl: Sendable {
   }
 
   /// Permission to keep allocating while the memory pool is full.
-  struct Overdraft: Sendable {
+  struct BufferLoan: Sendable {
     /// The connection's memory usage at the time of the grant.
     ///
-    /// Returning to it ends the overdraft.
+    /// Returning to it ends the loan.
     let baseByteCount: Int
     let deadline: Instant
     var isUsed = false
@@ -66,7 +66,7 @@ struct FlowControl: Sendable {
   private enum MemoryState: Sendable {
     case normal
     case waiting
-    case overdrawn(Overdraft)
+    case onLoan(BufferLoan)
   }
 
   private let addressOnlyMarker = AddressOnlyMarker()
@@ -151,9 +151,9 @@ struct FlowControl: Sendable {
   /// Records that the connection has had its turn, or has nothing to do in one.
   mutating func didLeaveQueue() {
     isScheduled = false
-    guard case .overdrawn(var overdraft) = memory else { return }
-    overdraft.isUsed = true
-    memory = .overdrawn(overdraft)
+    guard case .onLoan(var loan) = memory else { return }
+    loan.isUsed = true
+    memory = .onLoan(loan)
   }
 
   mutating func didMakeProgress(now: Instant) { progressAt = now }
@@ -259,10 +259,10 @@ struct FlowControl: Sendable {
 
   var isWaitingForMemory: Bool { if case .waiting = memory { true } else { false } }
 
-  var overdraft: Overdraft? { if case .overdrawn(let value) = memory { value } else { nil } }
+  var loan: BufferLoan? { if case .onLoan(let value) = memory { value } else { nil } }
 
-  mutating func didGrant(_ overdraft: Overdraft) { memory = .overdrawn(overdraft) }
+  mutating func didGrant(_ loan: BufferLoan) { memory = .onLoan(loan) }
 
-  /// Ends the wait for memory, or the overdraft.
+  /// Ends the wait for memory, or the loan.
   mutating func resetMemoryState() { memory = .normal }
 }

@@ -141,7 +141,7 @@ extension Server {
       begin(Eviction(account: .strangers, byteLimit: limit / 8 * 5, spareByteLimit: spareLimit))
     }
     if memory.stateByteCount > memory.stateByteLimit / 2, now >= nextEviction.users,
-      let (account, limit) = memory.overdrawnAccount(fullLimit: settings.maxClientStateBytes)
+      let (account, limit) = memory.accountOverLimit(fullLimit: settings.maxClientStateBytes)
     {
       begin(Eviction(account: account, byteLimit: limit, spareByteLimit: limit))
     }
@@ -224,7 +224,7 @@ extension Server {
   }
 
   func hasUnrestrictedMemory(_ id: ConnectionID) -> Bool {
-    !memory.isFull || connections[id].flow.overdraft != nil || hasBufferRoom(id)
+    !memory.isFull || connections[id].flow.loan != nil || hasBufferRoom(id)
   }
 
   /// Returns whether a frontend must not run even within its allowance.
@@ -246,23 +246,23 @@ extension Server {
           < memory.allowance
   }
 
-  /// Ends the overdrafts that were repaid, and wakes the clients that may allocate again.
+  /// Ends the loans that were repaid, and wakes the clients that may allocate again.
   mutating func rebalanceMemory() {
-    for (id, account) in memory.overdrafts {
-      // A slow client loses its overdraft, unless earlier ones have left too much outstanding.
+    for (id, account) in memory.loans {
+      // A slow client loses its loan, unless earlier ones have left too much outstanding.
       let mayExpire = memory.byteCount < memory.byteLimit / 2 * 3
       guard hasConnection(id) else {
-        if mayExpire { memory.endOverdraft(of: id) }
+        if mayExpire { memory.endLoan(of: id) }
         continue
       }
-      guard let overdraft = connections[id].flow.overdraft, overdraft.isUsed else { continue }
+      guard let loan = connections[id].flow.loan, loan.isUsed else { continue }
       let byteCount = connections[id].charge.bufferByteCount
-      let isRepaid = byteCount <= max(overdraft.baseByteCount, memory.allowance)
-      let hasExpired = now >= overdraft.deadline && mayExpire
-      let isSurplus = memory.isSurplus(overdraftOf: id, in: account)
+      let isRepaid = byteCount <= max(loan.baseByteCount, memory.allowance)
+      let hasExpired = now >= loan.deadline && mayExpire
+      let isSurplus = memory.isSurplus(loanOf: id, in: account)
       guard isRepaid || hasExpired || isSurplus || !memory.isFull else { continue }
       connections[id].flow.resetMemoryState()
-      memory.endOverdraft(of: id)
+      memory.endLoan(of: id)
     }
     // Waking a client requests another turn, which continues with the remaining ones.
     for _ in 0..<scheduler.visitLimit {
@@ -271,12 +271,12 @@ extension Server {
       connections[id].flow.resetMemoryState()
       if !hasUnrestrictedMemory(id) {
         let byteCount = connections[id].charge.bufferByteCount
-        let overdraft = FlowControl.Overdraft(
+        let loan = FlowControl.BufferLoan(
           baseByteCount: byteCount,
           deadline: now.advanced(by: Self.stallTimeout)
         )
-        connections[id].flow.didGrant(overdraft)
-        memory.grantOverdraft(to: id, of: connections[id].charge.account)
+        connections[id].flow.didGrant(loan)
+        memory.grantLoan(to: id, of: connections[id].charge.account)
       }
       reschedule(id)
       if !connections[id].flow.isScheduled { connections[id].flow.didLeaveQueue() }

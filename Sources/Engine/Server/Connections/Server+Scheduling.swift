@@ -244,7 +244,7 @@ extension Server {
       && !connections[id].flow.isWaitingForMemory
     let holdsMemory =
       connections[id].charge.bufferByteCount >= Outbox.highWaterMark
-      || connections[id].flow.overdraft != nil
+      || connections[id].flow.loan != nil
     if !hasOutput, !(isIdle && holdsMemory) { connections[id].flow.didMakeProgress(now: now) }
     // The kernel reports a socket as writable only after much of its buffer has drained, so try a
     // send to detect a slow reader's progress.

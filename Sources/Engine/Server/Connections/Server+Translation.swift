@@ -185,7 +185,7 @@ extension Server {
     on id: ConnectionID
   ) {
     var output = beginCodecCall(on: id)
-    // The codec only stores the reply, until the connection gets an overdraft.
+    // The codec only stores the reply, until the connection gets a loan.
     if isMemoryExhausted(for: id) { context.budget = WorkBudget(limit: 0) }
     switch delivery {
     case .reply(let correlationID):

@@ -12,8 +12,8 @@ extension ReplicatedState {
     try validateTargets(acquire.targets)
     let user = sessions.withElement(slot) { $0.user }
     // The last target must fit too.
-    let overdraft = 1 - acquire.targets.count
-    if let failure = shortage(of: .locks, for: caller.principal, user: user, overdraft: overdraft) {
+    let margin = 1 - acquire.targets.count
+    if let failure = shortage(of: .locks, for: caller.principal, user: user, margin: margin) {
       throw failure
     }
     guard locks.locks.hasCapacityForBatch, locks.entries.hasCapacityForBatch else {

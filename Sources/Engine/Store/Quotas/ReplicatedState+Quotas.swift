@@ -9,25 +9,25 @@ import RoostWire
 extension ReplicatedState {
   /// Returns the error for a caller that may not use more of a resource, or `nil` if it may.
   ///
-  /// `user` is the ID of the user to charge. Every limit may be exceeded by `overdraft`.
+  /// `user` is the ID of the user to charge. `margin` is added to every limit, and may be negative.
   func shortage(
     of resource: Resource,
     for principal: Principal,
     user: UInt64,
-    overdraft: Int = 0
+    margin: Int = 0
   ) -> Failure? {
     let capacity = capacity(of: resource)
-    let isFull = quotas.total[resource] - overdraft >= capacity
+    let isFull = quotas.total[resource] - margin >= capacity
     guard users.isAuthEnabled else {
       return isFull ? resource.failure(.table, limit: capacity) : nil
     }
-    let usage = quotas.usage(of: resource, by: user) - overdraft
+    let usage = quotas.usage(of: resource, by: user) - margin
     let shared = resource == .leases ? min(capacity, sharedLeaseCapacity) : capacity
     if let quota = quota(resource.rule, of: principal, capacity: shared), usage >= quota {
       return resource.failure(.user, limit: quota)
     }
     let ordinaryLimit = shared - StateLimits.adminReserve(of: shared)
-    var excess = overdraft
+    var excess = margin
     if resource == .storedReplyBytes, isFull || quotas.ordinary[resource] >= ordinaryLimit {
       // The replies that a user may store despite its quota must not take the others' room.
       let share = StateLimits.defaultQuota(of: capacity) + limits.replyBytes

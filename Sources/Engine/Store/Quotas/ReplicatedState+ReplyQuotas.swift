@@ -27,12 +27,12 @@ extension ReplicatedState {
     }
     var result = ReplyShortage(failure)
     result.allowsSmallReply = byteCount < StateLimits.guaranteedSessionBytes
-    result.allowsEssentialCommand = mayOverdrawReplies(in: slot)
+    result.allowsEssentialCommand = mayStoreEssentialReply(in: slot)
     return result
   }
 
   /// Returns whether a session may store an essential reply or an abort, whatever its quota.
-  func mayOverdrawReplies(in slot: UInt32) -> Bool {
+  func mayStoreEssentialReply(in slot: UInt32) -> Bool {
     let (user, byteCount) = sessions.withElement(slot) { ($0.user, $0.replies.byteCount) }
     return byteCount < StateLimits.guaranteedSessionBytes
       || quotas.usage(of: .storedReplyBytes, by: user) / 2 < capacity(of: .storedReplyBytes)
@@ -42,11 +42,11 @@ extension ReplicatedState {
   func oneShotShortage(for caller: Caller, user: UInt64, kind: CommandKind?) -> ReplyShortage? {
     let principal = caller.principal
     if let failure = shortage(of: .oneShots, for: principal, user: user) {
-      let overdraft = StateLimits.adminReserve(of: capacity(of: .oneShots))
+      let essentialReserve = StateLimits.adminReserve(of: capacity(of: .oneShots))
       var result = ReplyShortage(failure)
       result.allowsEssentialCommand =
         kind?.traits.isEssential == true
-        && shortage(of: .oneShots, for: principal, user: user, overdraft: overdraft) == nil
+        && shortage(of: .oneShots, for: principal, user: user, margin: essentialReserve) == nil
       return result
     }
     guard let failure = shortage(of: .oneShotBytes, for: principal, user: user) else { return nil }

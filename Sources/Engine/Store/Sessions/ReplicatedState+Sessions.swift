@@ -107,7 +107,7 @@ extension ReplicatedState {
     // Asking for the outcome of an outcome wraps the reply again, which could repeat without end.
     guard cachedReply.count <= Request.byteLimit + 4096 else { throw Failure(.replyTooLarge) }
     if isStored { return ReplyWriter.appendOutcome(of: cachedReply, to: &output.replyBytes) }
-    guard mayOverdrawReplies(in: slot) else { throw Failure(.windowExceeded) }
+    guard mayStoreEssentialReply(in: slot) else { throw Failure(.windowExceeded) }
     _ = updateReplies(of: slot) { $0.abortUnlessExecuted(sequence) }
     output.reply(.outcome(.aborted))
   }

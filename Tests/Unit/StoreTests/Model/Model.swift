@@ -200,8 +200,10 @@ struct Model {
     let largeBytes = oneShots.map(\.reply.count).filter { $0 > 256 }.reduce(0, +)
     var shortage: Shortage?
     if oneShots.count >= limits.oneShots {
-      let hasOverdraft = oneShots.count < limits.oneShots + (limits.oneShots + 7) / 8
-      shortage = (Resource.oneShots.failure(.table, limit: limits.oneShots), false, hasOverdraft)
+      let hasEssentialReserve = oneShots.count < limits.oneShots + (limits.oneShots + 7) / 8
+      shortage = (
+        Resource.oneShots.failure(.table, limit: limits.oneShots), false, hasEssentialReserve
+      )
     } else if largeBytes >= limits.oneShotBytes {
       shortage = (Resource.oneShotBytes.failure(.table, limit: limits.oneShotBytes), true, true)
     }
