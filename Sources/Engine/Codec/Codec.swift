@@ -249,7 +249,7 @@ package enum RejectionReason: Sendable {
     switch state {
     case .serving, .leaderless: .clientCertificateRequired
     // The members may accept a token, which a node without their users can't know.
-    case .unavailable(let code, _): .unavailable(code)
+    case .unavailable(let code, _, _): .unavailable(code)
     }
   }
 }

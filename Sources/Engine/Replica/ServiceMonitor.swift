@@ -18,6 +18,7 @@ struct ServiceMonitor: Sendable {
     let staleness: UInt64
     /// Whether the node is applying entries or loading a snapshot.
     let isWorking: Bool
+    let isDiskFull: Bool
   }
 
   /// The nanoseconds without progress behind a leader after which a node is stuck.
@@ -57,10 +58,12 @@ struct ServiceMonitor: Sendable {
     leaderlessNanoseconds = hasLeader ? 0 : leaderlessNanoseconds + elapsed
     updateStall(observation, elapsed: elapsed)
     if let error = observation.error {
-      state = .unavailable(error, since: now.earlier(by: errorNanoseconds))
+      let since = now.earlier(by: errorNanoseconds)
+      state = .unavailable(error, since: since, isDiskFull: observation.isDiskFull)
     } else if isStuck, leaderlessNanoseconds < Self.stallTimeout {
       // An election is no reason to take clients back.
-      state = .unavailable(.replicaTooStale, since: now.earlier(by: stallNanoseconds))
+      let since = now.earlier(by: stallNanoseconds)
+      state = .unavailable(.replicaTooStale, since: since, isDiskFull: observation.isDiskFull)
     } else {
       state = hasLeader ? .serving : .leaderless(since: now.earlier(by: leaderlessNanoseconds))
     }
@@ -93,7 +96,9 @@ extension Replica {
       applied: applied,
       isCurrent: consensus.isLeader || applied >= leaderTracker.leaderCommit,
       staleness: leaderTracker.staleness(now: now),
-      isWorking: applier.canApply || isLoadingState && isStorageWorking(now: now)
+      isWorking: applier.canApply || isLoadingState && isStorageWorking(now: now),
+      // The level doesn't show whether there is room for the leader's snapshot.
+      isDiskFull: disk.level < .available || wasLastSnapshotRejected
     )
     serviceMonitor.update(observation, now: now)
     return serviceMonitor.state
@@ -103,7 +108,7 @@ extension Replica {
   var serviceError: ErrorCode? {
     switch serviceMonitor.state {
     case .serving, .leaderless: nil
-    case .unavailable(let code, _): code
+    case .unavailable(let code, _, _): code
     }
   }
 

@@ -9,7 +9,7 @@ extension Server {
   mutating func updateServiceState() {
     context.node.service = replica.updateServiceState(now: now)
     switch context.node.service {
-    case .unavailable(.replicaTooStale, _) where !hasLoggedStall:
+    case .unavailable(.replicaTooStale, _, _) where !hasLoggedStall:
       hasLoggedStall = true
       log(.warning, "this node makes no progress behind its leader; sending its clients elsewhere")
     case .serving where hasLoggedStall:
@@ -31,7 +31,7 @@ extension Server {
   mutating func replacement(for error: ErrorCode, of ticket: ClientTicket) -> ErrorCode {
     switch context.node.service {
     case .serving, .leaderless: return error
-    case .unavailable(let code, _):
+    case .unavailable(let code, _, _):
       guard error == code || error.isRetryable && error.execution == .notExecuted else {
         return error
       }
@@ -47,7 +47,7 @@ extension Server {
     let outage: UInt64 =
       switch context.node.service {
       case .serving: 0
-      case .leaderless(let since), .unavailable(_, let since): now.nanoseconds(since: since)
+      case .leaderless(let since), .unavailable(_, let since, _): now.nanoseconds(since: since)
       }
     var status = NodeStatus()
     status.node = settings.id

@@ -189,7 +189,7 @@ package struct EtcdCalls: Sendable {
     switch context.node.service {
     case .serving: nil
     case .leaderless: needsLeader && hasLostLeader(context) ? .noLeader : nil
-    case .unavailable(let code, _):
+    case .unavailable(let code, _, _):
       method.mayBeLocal && !needsLeader ? nil : EtcdError(Failure(code))
     }
   }

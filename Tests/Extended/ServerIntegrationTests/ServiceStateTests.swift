@@ -6,6 +6,7 @@ import RoostRaft
 import RoostRedis
 import RoostReplica
 import RoostServer
+import RoostSimulation
 import RoostStore
 import RoostWire
 import TestSupport
@@ -47,7 +48,7 @@ import Testing
   private static let streams = """
                                healthy cutOff leader halted stuck  diverged removed
     HTTP watch:                stays   late   late   late   late   late     early
-    gateway watch:             stays   stays  stays  stays  late   late     early
+    gateway watch:             stays   stays  stays  stays  stays  late     early
     gateway watch with leader: stays   early  early  early  late   late     early
     gateway lock with leader:  stays   stays  stays  stays  late   late     early
     gRPC handshake:            stays   stays  stays  stays  late   late     early
@@ -96,6 +97,15 @@ import Testing
     for (name, id, expected) in streams where expected == "stays" {
       #expect(network[node].server.hasConnection(id), "\(name)")
     }
+  }
+
+  @Test func gatewayWatchLeavesNodeThatIsStuckWithFullDisk() throws {
+    let id = try connect("gateway watch", to: 2)
+    network[2].disk.capacity = network[2].disk.usedByteCount
+    try network.run(for: .seconds(6))
+    try cause(.stuck, on: 2)
+    try network.run(for: .seconds(13))
+    #expect(!network[2].server.hasConnection(id))
   }
 
   @Test func waitersThatWakeWhileNodeCatchesUpSucceed() throws {

@@ -44,7 +44,7 @@ import Testing
   @Test func removedNodeSendsGoAwayInsteadOfStartingCall() {
     var codec = client.server.codec
     var context = CodecContext(now: client.server.now, clusterTime: .zero, random: .init(seed: 1))
-    context.node.service = .unavailable(.notMember, since: context.now)
+    context.node.service = .unavailable(.notMember, since: context.now, isDiskFull: false)
     var (outbox, output) = (Outbox(), CodecOutput())
     let request = HTTP2Client.frame(1, flags: 5, stream: 1, [0x83])
     _ = codec.parse(request.span, context: &context, outbox: &outbox, into: &output)

@@ -31,7 +31,8 @@ import Testing
           applied: applied,
           isCurrent: words[0] == "current",
           staleness: .max,
-          isWorking: words[0] == "loading"
+          isWorking: words[0] == "loading",
+          isDiskFull: false
         )
         if words[0] != "frozen" { monitor.update(observation, now: now) }
       }
@@ -40,7 +41,8 @@ import Testing
       switch monitor.state {
       case .serving: "serving"
       case .leaderless(let since): "leaderless \(now.nanoseconds(since: since) / 100_000_000)"
-      case .unavailable(_, let since): "unavailable \(now.nanoseconds(since: since) / 100_000_000)"
+      case .unavailable(_, let since, _):
+        "unavailable \(now.nanoseconds(since: since) / 100_000_000)"
       }
     #expect(actual == expected)
   }

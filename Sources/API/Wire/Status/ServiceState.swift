@@ -13,7 +13,7 @@ package enum ServiceState: Equatable, Sendable {
   /// `diverged`, or is stuck behind its leader (`replicaTooStale`).
   ///
   /// For a stuck node, `since` is the time of its last progress.
-  case unavailable(ErrorCode, since: Instant)
+  case unavailable(ErrorCode, since: Instant, isDiskFull: Bool)
 
   /// The time for which a stream waits for its node to serve again.
   private static let streamTimeout = Duration.seconds(10)
@@ -28,9 +28,9 @@ package enum ServiceState: Equatable, Sendable {
   package func streamDeadline(connectionTime: Instant = Instant(nanoseconds: 0)) -> Instant {
     switch self {
     case .serving: .distantFuture
-    case .unavailable(.notMember, let since):
+    case .unavailable(.notMember, let since, _):
       max(since, connectionTime).advanced(by: Self.removalTimeout)
-    case .leaderless(let since), .unavailable(_, let since):
+    case .leaderless(let since), .unavailable(_, let since, _):
       max(since, connectionTime).advanced(by: Self.streamTimeout)
     }
   }

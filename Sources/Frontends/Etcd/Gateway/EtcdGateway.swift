@@ -56,7 +56,15 @@ struct EtcdGateway: HTTPExchange {
     method.isServerStreaming || method == .lock || method == .campaign
   }
 
-  func mustLeave(_ state: ServiceState) -> Bool { isLongRunning && EtcdCalls.mustLeave(state) }
+  func mustLeave(_ state: ServiceState) -> Bool {
+    switch state {
+    // etcd exits if its disk is full, but keeps its watches while the disk hangs. gRPC libraries
+    // reopen a watch that ends, whereas a gateway client such as etcd3gw blocks forever.
+    case .unavailable(.replicaTooStale, _, isDiskFull: false) where method == .watch: needsLeader
+    case .serving, .leaderless, .unavailable: isLongRunning && EtcdCalls.mustLeave(state)
+    }
+  }
+
   var hasPendingWork: Bool {
     request != nil || !responses.isEmpty || calls.hasRunnableCall || canDeliverMessage
   }

@@ -243,7 +243,7 @@ package struct HTTPCodec: ConnectionCodec {
   private func requireService(_ state: ServiceState) throws(HTTPError) {
     switch state {
     case .serving, .leaderless: break
-    case .unavailable(let code, _):
+    case .unavailable(let code, _, _):
       let isChange = [.put, .post, .delete].contains(head.method)
       if isChange, head.target.path(after: "/v1/") != nil { throw HTTPError(Failure(code)) }
     }

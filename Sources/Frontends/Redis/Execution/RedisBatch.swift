@@ -417,7 +417,7 @@ struct RedisBatch: Sendable {
   ) {
     switch context.node.service {
     case .serving, .leaderless: break
-    case .unavailable(let code, _): return restart(RedisError(Failure(code)))
+    case .unavailable(let code, _, _): return restart(RedisError(Failure(code)))
     }
     let commit = Commit(
       correlationID: queries.allocateCorrelationID(),
