@@ -15,7 +15,6 @@ enum SwarmCommand: Subcommand {
     .bug,
     Option("keep-going", help: "Continue after a seed fails"),
     Option("coverage", help: "Also track crossed limits, and fail if a mark is never reached"),
-    Option("known-failures", .text("KINDS"), help: "Comma-separated kinds of violations to ignore"),
     // The index of a worker process, passed by its parent.
     Option("part", .integer(0...1000), help: nil),
     // The comma-separated names of the limits that a worker should try to cross.
@@ -43,7 +42,6 @@ enum SwarmCommand: Subcommand {
     job.continuesAfterFailure = options.has("keep-going")
     job.requiresCoverage = options.has("coverage")
     job.bug = try options.bug
-    job.knownFailures = try options.value(of: "known-failures")
     job.deadline = HostEnvironment.elapsedSeconds + Double(minutes) * 60
     guard let workerIndex = try options.number(of: "part") else {
       var coordinator = SwarmCoordinator(job, jobs: jobs)
@@ -67,14 +65,11 @@ struct SwarmJob {
   /// Whether to find out which limits the runs cross, and to require every coverage mark.
   var requiresCoverage = false
   var bug: String?
-  /// The comma-separated kinds of violations that don't fail a seed.
-  var knownFailures: String?
   var deadline = 0.0
 
   func plan(_ seed: UInt64) -> SimulationPlan {
     var plan = SimulationPlan(seed: seed, duration: seconds * 1_000_000_000)
     plan.bug = bug.flatMap { InjectedBug($0) }
-    plan.knownFailures = Set(knownFailures?.split(separator: ",").map(String.init) ?? [])
     return plan
   }
 

@@ -84,7 +84,6 @@ struct SwarmCoordinator {
     if job.continuesAfterFailure { command += " --keep-going" }
     let limits = SimulatedLimit.all.filter { missedMarks.contains($0.mark) }.map(\.name)
     if !limits.isEmpty { command += " --limits '\(limits.joined(separator: ","))'" }
-    if let kinds = job.knownFailures { command += " --known-failures '\(kinds)'" }
     if let bug = job.bug { command += " --bug \(bug)" }
     return ShellOutput(of: command).map { Child(output: $0, workerIndex: workerIndex) }
   }

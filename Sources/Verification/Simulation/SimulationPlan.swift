@@ -86,8 +86,6 @@ package struct SimulationPlan: Sendable {
   package var lifecycle = LifecyclePlan()
   /// The bug to inject, if any.
   package var bug: InjectedBug?
-  /// The kinds of violations that are counted among the marks instead of ending the run.
-  package var knownFailures: Set<String> = []
   /// The faults to inject, sorted by time.
   package var faults: [Fault] = []
 

@@ -1,5 +1,4 @@
 import ClusterSupport
-import Foundation
 import RoostClientCore
 import TestSupport
 import Testing
@@ -33,24 +32,15 @@ import Testing
     return plan
   }
 
-  @Test(.slow) func onlyKnownFailuresKeepClientsFromRecovering() throws {
-    let file = repositoryRoot.appendingPathComponent("Tests/known-failures.txt")
-    let knownFailures = try String(contentsOf: file, encoding: .utf8).split(separator: "\n")
-      .filter { $0.hasPrefix("simulator ") }
-      .map { String($0.trimmingPrefix("simulator ").prefix { $0 != ":" }) }
-    var fixed = Set(knownFailures)
+  @Test(.slow) func clientsRecoverFromLastingFaultsAndAbandonedLocks() {
     func run(_ plan: SimulationPlan, reaching marks: CoverageMark...) {
-      var plan = plan
-      plan.knownFailures = Set(knownFailures)
       let report = SimulatedCluster(plan, frontends: allFrontends).run()
       ShortSimulation.expect(marks, in: report)
-      fixed.subtract(report.marks.keys)
     }
     for impairment in LifecyclePlan.Impairment.lasting {
       run(Self.plan(with: impairment), reaching: .incidentEndured)
     }
     run(Self.planWithAbandonedLocks(), reaching: .cancelledInFlight, .cancelledInQueue)
-    #expect(fixed == [], "remove these from the list of known failures")
   }
 
   @Test func checkerAllowsOnlyBoundedTimeToRecover() {

@@ -42,12 +42,10 @@ class Progress:
         return first - start if is_working and last - first >= steady_seconds else None
 
 
-def classify(failed_phases, shared_phases, known_phases):
+def classify(failed_phases, shared_phases):
     """Returns a cell's label, or `None` if it passed. An uppercase label fails the stage."""
-    if set(failed_phases) - set(shared_phases) - set(known_phases):
+    if set(failed_phases) - set(shared_phases):
         return "FAILED"
-    if known_phases:
-        return "FIXED" if set(known_phases) - set(failed_phases) else "known"
     return "control" if failed_phases else None
 
 
@@ -72,12 +70,10 @@ def test_decisions():
     for now in range(26):
         progress.succeed(now, contender=now % 2 if now < 12 else 0)
     assert progress.recovery_time(0, 26) is None
-    assert classify([], [], []) is None
-    assert classify(["during"], ["during"], []) == "control"
-    assert classify(["during", "after"], ["during"], []) == "FAILED"
-    assert classify(["after"], [], ["after"]) == "known"
-    assert classify(["during", "after"], [], ["during"]) == "FAILED"
-    assert classify([], [], ["after"]) == classify(["during"], ["during"], ["after"]) == "FIXED"
+    assert classify([], []) is None
+    assert classify([], ["during"]) is None
+    assert classify(["during"], ["during"]) == "control"
+    assert classify(["during", "after"], ["during"]) == "FAILED"
 
 
 if __name__ == "__main__":

@@ -28,7 +28,6 @@ from node_processes import BIN, ROOT, spawn
 from progress import classify, test_decisions
 from trial import Trial, report
 
-KNOWN_FAILURES = ROOT / "Tests/known-failures.txt"
 CONTROL_FAILURES = Path(__file__).with_name("control-failures.txt")
 INCIDENT_SECONDS = 600
 STAGE_SECONDS = 3600
@@ -38,21 +37,20 @@ ISOLATION = "unshare --net --ipc --pid --mount-proc --kill-child=TERM tini --".s
 LEGEND = f"""\
 A number is the longest recovery time in seconds, from when the fault has taken effect or from when
 all members are ready again. A pause of up to 5 s counts as 0.
-known    failed, and is listed in {KNOWN_FAILURES.relative_to(ROOT)}
 control  failed, as it does against real etcd ({CONTROL_FAILURES.name})
 FAILED   failed, and isn't listed
-FIXED    passed, so its entry must be removed
+FIXED    passed against real etcd, so its entry must be removed
 ERROR    the incident couldn't be run"""
 
 
-def read_entries(path):
+def read_control_failures():
     """Returns the first three words of each line of the form `PHASE CLIENT INCIDENT: reason`."""
     entries = set()
-    for line in path.read_text().splitlines():
-        if line.partition(" ")[0] in ("during", "after"):
-            match = re.fullmatch(r"(\S+) (\S+) (\S+): \S.*", line)
+    for line in CONTROL_FAILURES.read_text().splitlines():
+        if line and not line.startswith("#"):
+            match = re.fullmatch(r"(during|after) (\S+) (\S+): \S.*", line)
             if not match or match[2] not in CLIENTS or match[3] not in INCIDENTS:
-                sys.exit(f"{path}: invalid entry: {line}")
+                sys.exit(f"{CONTROL_FAILURES}: invalid entry: {line}")
             entries.add(match.groups())
     return entries
 
@@ -132,19 +130,16 @@ def print_table(cells, options):
     print(f"\n{LEGEND}")
 
 
-def evaluate(results, known, shared, options):
+def evaluate(results, shared, options):
     """Returns the text of each cell, and prints the reason for each failure of Roost's own."""
     cells = {(client, name): "ERROR" for client in options.clients for name in options.incidents}
     for client, name in [cell for cell in cells if cell[1] in results]:
         phases = results[name][client]
         failures = {phase: text for phase, text in phases.items() if isinstance(text, str)}
         shared_phases = {phase for phase in phases if (phase, client, name) in shared}
-        if options.control:
-            label = classify(failures, shared_phases, known_phases=[])
-            label = "FIXED" if shared_phases - set(failures) else label
-        else:
-            known_phases = {phase for phase in phases if (phase, client, name) in known}
-            label = classify(failures, shared_phases, known_phases)
+        label = classify(failures, shared_phases)
+        if options.control and shared_phases - set(failures):
+            label = "FIXED"
         cells[client, name] = label or f"{max(phases.values()):.0f}"
         for phase in [phase for phase in failures if phase not in shared_phases]:
             print(f"{label}: {phase} {client} {name}: {failures[phase][:200]}")
@@ -180,13 +175,12 @@ def parse_options():
 
 def main():
     options = parse_options()
-    shared = read_entries(CONTROL_FAILURES)
+    shared = read_control_failures()
     if options.isolated:
         return run_isolated(options, shared)
     test_decisions()
-    known = read_entries(KNOWN_FAILURES)
     report(f"logging to {options.logs}")
-    cells = evaluate(run_incidents(options), known, shared, options)
+    cells = evaluate(run_incidents(options), shared, options)
     print_table(cells, options)
     if unexpected := [f"{text} {' '.join(cell)}" for cell, text in cells.items() if text.isupper()]:
         sys.exit(f"\nunexpected results: {', '.join(unexpected)}")

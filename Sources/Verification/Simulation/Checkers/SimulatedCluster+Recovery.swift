@@ -92,11 +92,9 @@ extension SimulatedCluster {
   }
 
   private func reportStuck(_ client: Int, _ problem: String) {
-    // The kind names the cause, so that a known failure can't hide an unrelated one.
-    let hasDiskFault = nodes.contains { $0.disk.isStalled || $0.disk.capacity != nil }
     let majority = healthyMajority.map { $0 + 1 }
     reportViolation(
-      "stuck \(recovery[client].protocolName) client" + (hasDiskFault ? " during disk fault" : ""),
+      "stuck \(recovery[client].protocolName) client",
       "client \(client + 1) \(problem), although nodes \(majority) are healthy"
     )
   }

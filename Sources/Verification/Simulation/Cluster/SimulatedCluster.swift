@@ -315,11 +315,7 @@ package final class SimulatedCluster {
 
   func reportViolation(_ kind: String, _ message: String) {
     trace("checker", "\(kind): \(message)")
-    if plan.knownFailures.contains(kind) {
-      report.marks[kind, default: 0] += 1
-    } else {
-      report.violations.append(Violation(kind: kind, message: message, time: now))
-    }
+    report.violations.append(Violation(kind: kind, message: message, time: now))
   }
 }
 
