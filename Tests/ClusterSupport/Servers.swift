@@ -428,7 +428,9 @@ package struct Kvctl {
       environment: Self.environment.merging(environment) { $1 },
       input: input ?? ""
     )
-    (code, output, standardError) = (result.code, result.output, result.standardError)
+    code = result.code
+    output = result.output
+    standardError = result.standardError
   }
 }
 

@@ -17,7 +17,9 @@ package struct ShellCommand {
       ["-c", line],
       environment: variables.merging(environment) { $1 }
     )
-    (code, output, standardError) = (result.code, result.output, result.standardError)
+    code = result.code
+    output = result.output
+    standardError = result.standardError
   }
 
   /// Returns the variables that keep a command's files in `directory` and fix its locale.

@@ -29,7 +29,8 @@ enum HTTPServerFuzzer {
   static func run(with bytes: [UInt8]) {
     guard let controlByte = bytes.first else { return }
     var node = template
-    let (attacker, client) = (node.connect(), node.connect())
+    let attacker = node.connect()
+    let client = node.connect()
     // Send a request so that the handshake timeout doesn't close the connections.
     for id in [attacker, client] { expectResponse(to: "/v1/members", on: id, &node) }
     var payload = bytes.dropFirst()

@@ -127,13 +127,17 @@ import Testing
       case .reserve(let id):
         guard orders[id] == nil else { throw .duplicate }
         guard stock > 0 else { throw .soldOut }
-        (orders[id], stock) = (.reserved, stock - 1)
+        orders[id] = .reserved
+        stock -= 1
       case .pay(let id):
         guard orders[id] == .reserved else { throw .notReserved }
         orders[id] = .paid
       case .expire(let id):
         // Throwing for a paid order would make its timer fire again.
-        if orders[id] == .reserved { (orders[id], stock) = (.expired, stock + 1) }
+        if orders[id] == .reserved {
+          orders[id] = .expired
+          stock += 1
+        }
       case .ship(let id): orders[id] = .shipped
       }
     }

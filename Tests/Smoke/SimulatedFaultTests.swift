@@ -45,7 +45,8 @@ import Testing
   @Test func restartedLeaderSendsSnapshotToFollowerRequiredForQuorum() {
     var plan = SimulationPlan(faultFreeSeed: 1, duration: 7 * Self.second)
     plan.snapshotByteCount = 500
-    (plan.journal.maxRetainedLogBytes, plan.journal.blockSize) = (0, 4096)
+    plan.journal.maxRetainedLogBytes = 0
+    plan.journal.blockSize = 4096
     plan.faults = [
       Fault(time: Self.second, action: .kill(node: 2, downtime: 3 * Self.second)),
       Fault(time: 4 * Self.second, action: .kill(node: 1, downtime: 9 * Self.second)),
@@ -66,7 +67,8 @@ import Testing
 
   @Test func restoresBackupThroughInit() {
     var plan = ShortSimulation.makePlan()
-    (plan.lifecycle.usesInit, plan.lifecycle.restores) = (true, [.backup])
+    plan.lifecycle.usesInit = true
+    plan.lifecycle.restores = [.backup]
     ShortSimulation.expect(.clusterInitialized, .backupStreamed, in: plan)
   }
 }

@@ -79,9 +79,8 @@ struct Transcript {
       try actual.write(to: url, atomically: true, encoding: .utf8)
       return
     }
-    let (expectedLines, actualLines) = (
-      expected.components(separatedBy: "\n"), actual.components(separatedBy: "\n")
-    )
+    let expectedLines = expected.components(separatedBy: "\n")
+    let actualLines = actual.components(separatedBy: "\n")
     let index = zip(expectedLines, actualLines).prefix { $0 == $1 }.count
     #expect(
       expected == actual,

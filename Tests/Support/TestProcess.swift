@@ -37,9 +37,9 @@ package final class TestProcess: Sendable {
     output: Stream = .nullDevice,
     standardError: Stream = .nullDevice
   ) throws {
-    var (id, attributes, actions) = unsafe (
-      pid_t(), posix_spawnattr_t(), posix_spawn_file_actions_t()
-    )
+    var id = pid_t()
+    var attributes = posix_spawnattr_t()
+    var actions = unsafe posix_spawn_file_actions_t()
     // SAFETY: both structs are initialized before `posix_spawn` and destroyed after it. The strings
     // outlive the call.
     unsafe posix_spawnattr_init(&attributes)
@@ -50,7 +50,8 @@ package final class TestProcess: Sendable {
     }
     // Reset inherited signal state: concurrency threads block most signals, and tests ignore
     // SIGPIPE.
-    var (defaults, blocked) = (sigset_t(), sigset_t())
+    var defaults = sigset_t()
+    var blocked = sigset_t()
     unsafe sigemptyset(&defaults)
     unsafe sigemptyset(&blocked)
     unsafe sigaddset(&defaults, SIGPIPE)
@@ -181,7 +182,8 @@ package final class TestProcess: Sendable {
         return isOpen
       }
       guard isOpen else { throw POSIXError(POSIXErrorCode(rawValue: errno) ?? .EMFILE) }
-      (reader, writer) = (ends[0], ends[1])
+      reader = ends[0]
+      writer = ends[1]
     }
   }
 }

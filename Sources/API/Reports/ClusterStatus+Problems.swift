@@ -29,10 +29,12 @@ extension ClusterStatus {
       return Problem(.outOfMemory, .warning, "Node \($0.id) is out of memory.", advice: advice)
         .with(node: $0.id, impact: "\(rejection).", command: Self.sizeCommand)
     }
-    let (used, quota) = (node[.quotaUsedBytes], node[.quotaBytes])
+    let used = node[.quotaUsedBytes]
+    let quota = node[.quotaBytes]
     let percentage = quota == 0 ? 0 : UInt64(clamping: UInt128(used) * 100 / UInt128(quota))
     if percentage >= ClusterSetting.quotaWarningPercentage {
-      let (reserve, leaseBytes) = (min(node[.quotaReserveBytes], quota), node[.quotaLeaseBytes])
+      let reserve = min(node[.quotaReserveBytes], quota)
+      let leaseBytes = node[.quotaLeaseBytes]
       let isFull = used >= quota - reserve
       let threshold = isFull ? "" : " at \(UInt128(quota - reserve) * 100 / UInt128(quota))%"
       let exception = reserve > 0 && used < quota ? ", except those of admins" : ""
@@ -68,7 +70,8 @@ extension ClusterStatus {
     guard let member = self[id] else {
       return "Node \(id) sets the quota, and is unreachable. \(remedy), or start or remove it."
     }
-    let (diskQuota, quota) = (member[.supportedDiskQuotaBytes], node[.quotaBytes])
+    let diskQuota = member[.supportedDiskQuotaBytes]
+    let quota = node[.quotaBytes]
     let resource = diskQuota > 0 && diskQuota <= quota + quota / 64 ? "disk space" : "memory"
     return "Node \(id) sets the quota. \(remedy), or give that node more \(resource)."
   }
@@ -104,7 +107,8 @@ extension ClusterStatus {
       let files = HumanFormat.count(node[.corruptFiles], "corrupt or missing file")
       warn(.corruptFiles, "has \(files)", advice)
     }
-    let (open, limit) = (node[.openFiles], node[.openFileLimit])
+    let open = node[.openFiles]
+    let limit = node[.openFileLimit]
     if limit > 0, open / 8 > limit / 10 {
       let advice = "Raise its limit (LimitNOFILE, ulimit -n) and restart it."
       warn(.openFiles, "has \(open) of \(limit) files open and may soon reject clients", advice)

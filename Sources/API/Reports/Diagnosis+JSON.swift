@@ -6,7 +6,8 @@ extension Diagnosis {
   ///
   /// It includes the text for people, so that every view uses the same words.
   package var json: JSON {
-    let (leader, data) = (cluster.leader, cluster.dataSource)
+    let leader = cluster.leader
+    let data = cluster.dataSource
     let responder = cluster[cluster.responder]
     return .members(
       ("state", .string(severity?.rawValue ?? "ok")),

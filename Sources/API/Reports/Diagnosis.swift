@@ -148,7 +148,8 @@ package struct Diagnosis: Sendable {
   }
 
   private mutating func checkMembers() {
-    let (quorum, faulty) = (voterCount / 2 + 1, cluster.faultyVoters)
+    let quorum = voterCount / 2 + 1
+    let faulty = cluster.faultyVoters
     let spareCount = voterCount - faulty.count - quorum
     let lagging = nodes.filter { $0.fault == nil && $0.isVoter && $0.isFarBehind }
     let hasLeader = cluster.leader != nil

@@ -143,7 +143,8 @@ package struct NodeReport: Sendable {
 extension NodeReport {
   package init(_ member: MemberSummary, in cluster: ClusterStatus) {
     self.init(id: member.id, address: member.address, isVoter: member.isVoter)
-    (status, fault) = (cluster[member.id], cluster.fault(of: member))
+    status = cluster[member.id]
+    fault = cluster.fault(of: member)
     guard let leader = cluster.leader,
       let progress = leader.members.first(where: { $0.id == member.id })
     else { return }

@@ -104,17 +104,20 @@ private struct DecimalFields {
     isNegative = hasSign
     exponent += Int(scale)
     while mantissa % 10 == 0, exponent < Int8.max {
-      (mantissa, exponent) = (mantissa / 10, exponent + 1)
+      mantissa /= 10
+      exponent += 1
     }
     while exponent > Int8.max, mantissa <= .max / 10 {
-      (mantissa, exponent) = (mantissa * 10, exponent - 1)
+      mantissa *= 10
+      exponent -= 1
     }
     guard Int8(exactly: exponent) != nil else { return nil }
   }
 
   /// Adds digits with an optional decimal point, returning `false` if they are malformed.
   private mutating func append(digits: Substring.UTF8View) -> Bool {
-    var (isFraction, isFull) = (false, false)
+    var isFraction = false
+    var isFull = false
     for byte in digits {
       if byte == UInt8(ascii: "."), !isFraction {
         isFraction = true
@@ -160,7 +163,8 @@ private struct URLReference {
     }
     if path.hasPrefix("//") {
       let end = path.dropFirst(2).firstIndex(of: "/") ?? path.endIndex
-      (authority, path) = (path[..<end], path[end...])
+      authority = path[..<end]
+      path = path[end...]
     }
   }
 

@@ -162,8 +162,12 @@ extension SortedMap: Sequence {
       let element = groups[group][chunk][entry]
       entry += 1
       guard entry == groups[group][chunk].count else { return element }
-      (chunk, entry) = (chunk + 1, 0)
-      if chunk == groups[group].count { (group, chunk) = (group + 1, 0) }
+      chunk += 1
+      entry = 0
+      if chunk == groups[group].count {
+        group += 1
+        chunk = 0
+      }
       return element
     }
   }
@@ -178,9 +182,9 @@ extension SortedMap: Sequence {
   public func entries(from key: Key) -> IteratorSequence<Iterator> {
     var iterator = makeIterator()
     if let position = position(of: key) {
-      (iterator.group, iterator.chunk, iterator.entry) = (
-        position.group, position.chunk, position.entry
-      )
+      iterator.group = position.group
+      iterator.chunk = position.chunk
+      iterator.entry = position.entry
       // If the insertion point is at the end of the chunk, advance to the next chunk.
       if position.entry == groups[position.group][position.chunk].count {
         iterator.entry -= 1

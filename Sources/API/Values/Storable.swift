@@ -74,10 +74,12 @@ extension ValueDecodingError {
     let reason: String
     switch error {
     case .keyNotFound(let key, let errorContext):
-      (context, reason) = (errorContext, "missing field '\(key.stringValue)'")
+      context = errorContext
+      reason = "missing field '\(key.stringValue)'"
     case .typeMismatch(_, let errorContext), .valueNotFound(_, let errorContext),
       .dataCorrupted(let errorContext):
-      (context, reason) = (errorContext, errorContext.debugDescription)
+      context = errorContext
+      reason = errorContext.debugDescription
     @unknown default:
       self.init("\(error)")
       return
@@ -123,7 +125,10 @@ extension Optional: Storable where Wrapped: Storable {
   /// If that encoding is `null` after any number of backslashes, one more backslash is prepended to
   /// distinguish it from `nil`.
   public func encode(into bytes: inout [UInt8]) throws {
-    guard case .some(let value) = self else { return bytes += "null".utf8 }
+    guard case .some(let value) = self else {
+      bytes += "null".utf8
+      return
+    }
     let wrapped = try value.encoded()
     if Self.isEscapedNull(wrapped) { bytes.append(UInt8(ascii: "\\")) }
     bytes += wrapped

@@ -151,7 +151,8 @@ public final class ClusterClient: Sendable {
     guard let hook = configuration.hooks.call else {
       return try Self.reply(from: await engine.call(kind, within: timeout).result)
     }
-    let (start, key) = (clock.now, kind.key.map { Key(bytes: $0) })
+    let start = clock.now
+    let key = kind.key.map { Key(bytes: $0) }
     let onCompletion = hook(ClientHooks.CallStart(operation: kind.name, key: key))
     let completion = await engine.call(kind, within: timeout)
     let result = Result { try Self.reply(from: completion.result) }

@@ -260,22 +260,30 @@ extension RoostError {
       return RoostError(rejection, mayHaveHappened: failure.mayHaveExecuted, request: request)
     case .cancelled: return CancellationError()
     case .unreachable:
-      (code, description) = (.unreachable, "no server responded (\(failure.endpoints.count) tried)")
+      code = .unreachable
+      description = "no server responded (\(failure.endpoints.count) tried)"
     case .timedOut where failure.rejection == .alreadyAcknowledged: return LostWaitResult()
     case .timedOut where failure.rejection == .diverged:
-      (code, description) = (.diverged, "the members' states have diverged; run kvctl doctor")
+      code = .diverged
+      description = "the members' states have diverged; run kvctl doctor"
     case .timedOut where !lacksLeader:
       let cause = failure.rejection.map { "; \($0.message)" } ?? ""
-      (code, description) = (.timedOut, "request timed out" + cause)
+      code = .timedOut
+      description = "request timed out" + cause
     case .noQuorum where failure.rejection == .replicaTooStale,
       .timedOut where failure.rejection == .replicaTooStale:
-      (code, description) = (.noQuorum, "the responding servers are behind the rest of the cluster")
+      code = .noQuorum
+      description = "the responding servers are behind the rest of the cluster"
     case .noQuorum, .timedOut:
       let message = "no leader: the responding servers can't reach a majority of the cluster"
-      (code, description) = (.noQuorum, message)
+      code = .noQuorum
+      description = message
     case .sessionEnded:
-      (code, description) = (.sessionEnded, "the client's session expired")
-    case .closed: (code, description) = (.closed, Self.closed.description)
+      code = .sessionEnded
+      description = "the client's session expired"
+    case .closed:
+      code = .closed
+      description = Self.closed.description
     }
     return RoostError(
       code,

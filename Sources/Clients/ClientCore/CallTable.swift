@@ -99,7 +99,8 @@ struct CallTable: Sendable {
 
   mutating func remove(_ id: CallID, from queue: inout Queue) {
     guard let slot = slot(of: id) else { return }
-    let (previous, next) = (slots[slot].previous, slots[slot].next)
+    let previous = slots[slot].previous
+    let next = slots[slot].next
     if previous == Self.none { queue.firstSlot = next } else { slots[Int(previous)].next = next }
     if next == Self.none { queue.lastSlot = previous } else { slots[Int(next)].previous = previous }
   }

@@ -152,7 +152,8 @@ final class BreakerCore: Sendable {
   private func count(isFailure: Bool, _ state: inout State) {
     let now = space.clock.now
     if state.localWindowEnd.map({ now >= $0 }) ?? true {
-      (state.local, state.localWindowEnd) = (Counts(), now.advanced(by: window))
+      state.local = Counts()
+      state.localWindowEnd = now.advanced(by: window)
     }
     state.local.add(isFailure: isFailure)
     state.unreported.add(isFailure: isFailure)

@@ -155,7 +155,8 @@ public struct CircuitBreaker: Sendable {
     guard let callTimeout else {
       do { return .success(try await call()) } catch { return .failure(error) }
     }
-    let (closure, clock) = (GuardedClosure(on: [], supervisor: core.space.supervisor), core.clock)
+    let closure = GuardedClosure(on: [], supervisor: core.space.supervisor)
+    let clock = core.clock
     let (result, interruption) = await closure.run(call) {
       (try? await clock.sleep(for: callTimeout)).map { TimedOut() }
     }

@@ -161,7 +161,8 @@ public struct FairMutex: Sendable {
 
   /// Returns the number of waiters and whether the mutex is held.
   public func load() async throws -> Load {
-    let (space, name) = (lock.space, lock.name)
+    let space = lock.space
+    let name = lock.name
     let path = Key(bytes: space.prefix.bytes + name.bytes)
     let status = try await space.cluster.admin.lock(path, waiters: 1)
     return Load(waiters: status.waiterCount, isHeld: !status.holders.isEmpty)

@@ -151,7 +151,9 @@ struct QueueStore: Sendable {
   ) async throws {
     @Sendable func move(message: String) async throws {
       var name = element.name
-      (name.reason, name.attempts, name.message) = (reason, attempts, message)
+      name.reason = reason
+      name.attempts = attempts
+      name.message = message
       var letter = TransactionRequest()
       letter.put("\(deadPrefix)\(name.key)", element.entry.value)
       try await space.perform(removal(of: element, replacingWith: letter))

@@ -111,7 +111,8 @@ package struct QuorumLock: Sendable {
     guard goal != .release else { return }
     // An acquisition with an unknown outcome may have succeeded.
     let mayHold = goal == .renew || change?.mayBeAccepted == true
-    (goal, token) = (.release, nil)
+    goal = .release
+    token = nil
     if mayHold { begin(now, into: &effects) } else { finish(into: &effects) }
   }
 
@@ -154,7 +155,8 @@ package struct QuorumLock: Sendable {
       setDeadline(now, in: backoff < ttl / 8 ? backoff : random.below(ttl / 8 + 1))
     case .retry: setDeadline(now, in: ttl / 32 + random.below(ttl / 16 + 1))
     case .done(let state):
-      (self.change, promise) = (nil, change.promise)
+      self.change = nil
+      promise = change.promise
       didSucceed(state, now, into: &effects)
     case .rejected, .occupied, .unknown:
       self.change = nil
@@ -169,14 +171,16 @@ package struct QuorumLock: Sendable {
     let transaction = promise.take().flatMap { change.begin(with: $0) }
     self.change = change
     guard let transaction else { return startAttempt(now, into: &effects) }
-    (attemptStartTime, hasMissedVacancy) = (now, false)
+    attemptStartTime = now
+    hasMissedVacancy = false
     send(transaction, now, into: &effects)
   }
 
   private mutating func startAttempt(_ now: Instant, into effects: inout Effects) {
     let minCounter = ballotOrigin &+ now.nanoseconds / 1000
     guard let transaction = change?.begin(above: minCounter) else { return }
-    (attemptStartTime, hasMissedVacancy) = (now, false)
+    attemptStartTime = now
+    hasMissedVacancy = false
     send(transaction, now, into: &effects)
   }
 
@@ -232,7 +236,8 @@ package struct QuorumLock: Sendable {
     validUntil = start.advanced(byNanoseconds: ttl / 100 * rules.validityPercent)
     nextDeadline = start.advanced(byNanoseconds: ttl / 3)
     guard goal == .acquire else { return }
-    (goal, token) = (.renew, state.version)
+    goal = .renew
+    token = state.version
     effects.events.append(.granted(token: state.version))
   }
 

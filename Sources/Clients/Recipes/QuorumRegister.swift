@@ -207,7 +207,8 @@ package struct QuorumChange: Sendable {
     attemptCount += 1
     let counter = max(ballot.counter, highestCounter, minCounter).addingSaturating(step)
     ballot = Ballot(counter: counter, proposer: proposer)
-    (newest, sawMissingLease) = (nil, false)
+    newest = nil
+    sawMissingLease = false
     // A lease on a minority may be left over, and only a full prepare can tell.
     let isUndecided = count(.leased) > 0 && count(.preempted) == 0
     startRound(.preparing)
@@ -244,7 +245,8 @@ package struct QuorumChange: Sendable {
     if case .idle = phase { return .wait }
     guard round == self.round, votes[cluster] == nil else { return .wait }
     votes[cluster] = reply.map { record($0) } ?? .failed
-    let (majority, yesCount) = (rules.quorumSize(votes.count), count(.yes))
+    let majority = rules.quorumSize(votes.count)
+    let yesCount = count(.yes)
     if yesCount >= majority {
       guard case .accepting(let state, let action) = phase else { return propose() }
       if case .done = action { promise = QuorumPromise(ballot: ballot.successor, state: state) }

@@ -275,7 +275,9 @@ public struct WorkQueue<Job: Storable>: Sendable {
     drainTimeout: Duration,
     to work: (Delivery) async throws -> Value
   ) async throws -> Outcome<Value> {
-    let (element, job, attempt) = (delivery.element, delivery.job, delivery.attempt)
+    let element = delivery.element
+    let job = delivery.job
+    let attempt = delivery.attempt
     // While the pool drains, its task is cancelled but the job's isn't.
     var wasCancelled = false
     let (result, interruption) = await store.space.runHolding(
@@ -315,7 +317,8 @@ public struct WorkQueue<Job: Storable>: Sendable {
 
   /// Queues a job that threw an error again, or sets it aside if it has no attempts left.
   private func retry(_ delivery: Delivery, after error: any Error) async throws -> Failure {
-    let (element, attempt) = (delivery.element, delivery.attempt)
+    let element = delivery.element
+    let attempt = delivery.attempt
     guard attempt < maxAttempts ?? .max else {
       return try await setAside(element, .failed, error, delivery.job, attempt: attempt)
     }

@@ -230,7 +230,10 @@ extension Journal {
   func didAllocateReserve(_ error: DiskError?) {
     // The log doesn't depend on the reserve, and `retry()` allocates it again.
     guard let error, !error.isResourceShortage else { return }
-    guard error.reason == .noSpace else { return failure = failure ?? error }
+    guard error.reason == .noSpace else {
+      failure = failure ?? error
+      return
+    }
     discard(FileName.temporary(FileName.reserve))
   }
 }

@@ -291,7 +291,8 @@ extension Journal {
       pendingWrites.firstRecordByteCount <= GroupHeader.recordCapacity(of: active.remainingCapacity)
     if fits, scrubber.segmentToAbandon != active.number { return true }
     guard case .ready(let next) = spare else { return fits }
-    let (number, reuse) = (next.number, next.reuse)
+    let number = next.number
+    let reuse = next.reuse
     spare = .none
     if settings.isSparse(active.recordByteCount, in: active.byteCount) {
       repackQueue.append(RepackCandidate(number: active.number, lastGroup: nextGroup - 1))

@@ -61,7 +61,8 @@ extension Consensus {
     for slot in progress.indices {
       if progress[slot].id <= previousID { return "progress list is not sorted by node ID" }
       previousID = progress[slot].id
-      let (match, next) = (progress[slot].match, progress[slot].next)
+      let match = progress[slot].match
+      let next = progress[slot].next
       if match >= next { return "match index is not below next index" }
       if match > log.lastIndex { return "match index exceeds the leader's last index" }
       if next > log.lastIndex.next { return "next index is past the end of the log" }

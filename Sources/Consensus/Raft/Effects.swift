@@ -151,7 +151,10 @@ package struct EntryRead: Hashable, Sendable {
   package let byteLimit: Int
 
   package init(follower: NodeID, first: LogIndex, last: LogIndex, byteLimit: Int) {
-    (self.follower, self.first, self.last, self.byteLimit) = (follower, first, last, byteLimit)
+    self.follower = follower
+    self.first = first
+    self.last = last
+    self.byteLimit = byteLimit
   }
 }
 
@@ -174,7 +177,9 @@ package struct SnapshotRead: Hashable, Sendable {
   package let byteCount: Int
 
   package init(follower: NodeID, snapshot: SnapshotDescriptor, offset: UInt64, byteCount: Int) {
-    (self.follower, self.snapshot) = (follower, snapshot)
-    (self.offset, self.byteCount) = (offset, byteCount)
+    self.follower = follower
+    self.snapshot = snapshot
+    self.offset = offset
+    self.byteCount = byteCount
   }
 }

@@ -86,7 +86,9 @@ struct EntryApplier: Sendable {
 
   /// Abandons the current entry, and suspends applying until `snapshot` is loaded.
   mutating func awaitSnapshot(_ snapshot: SnapshotDescriptor) {
-    (pendingSnapshot, isLoadRequested, partialEntry) = (snapshot, false, nil)
+    pendingSnapshot = snapshot
+    isLoadRequested = false
+    partialEntry = nil
   }
 
   /// Returns the snapshot that is awaited, unless it has been returned before.

@@ -24,7 +24,10 @@ struct LeaderTracker: Sendable {
   private var lastReport = LeaderReport()
   private var backlog = Backlog.none
 
-  init(now: Instant) { (lastContact, lastMessageTime) = (now, now) }
+  init(now: Instant) {
+    lastContact = now
+    lastMessageTime = now
+  }
 
   /// Records the current leadership and returns whether it changed.
   mutating func update(_ report: LeaderReport) -> Bool {
@@ -43,7 +46,8 @@ struct LeaderTracker: Sendable {
   mutating func didReceive(commit: LogIndex?, applied: LogIndex, maxGap: Duration, now: Instant) {
     if now > lastMessageTime.advanced(by: maxGap) { backlog = .suspected }
     leaderCommit = max(leaderCommit, commit ?? .zero)
-    (lastContact, lastMessageTime) = (now, now)
+    lastContact = now
+    lastMessageTime = now
     if let commit, backlog == .none { recordCommit(commit, at: now, applied: applied) }
   }
 

@@ -407,7 +407,8 @@ package struct Replica: Sendable {
   /// That is always a bug. The simulator checks for it after each turn.
   package var hasMissedMaintenance: Bool {
     guard maintenanceDeadline != nil, raftEffects.isEmpty else { return false }
-    var (copy, effects) = (self, ReplicaEffects())
+    var copy = self
+    var effects = ReplicaEffects()
     // Repeat the last update at its own time, so that only events can make a difference.
     copy.updateCondition(now: disk.now, into: &effects)
     return !effects.isEmpty || copy.consensus.report != consensus.report
@@ -512,7 +513,8 @@ package struct Replica: Sendable {
   /// Leases expire only when an entry's timestamp advances the state's clock.
   private mutating func proposeTimeAdvance(now: Instant) {
     guard canProposeTimeAdvance else { return }
-    let (hasBacklog, demand) = (hasCleanupBacklog, state.cleanupDemand)
+    let hasBacklog = hasCleanupBacklog
+    let demand = state.cleanupDemand
     var count = proposals.takeCleanupEntryCount(hasBacklog: hasBacklog, demand: demand)
     if needsEntryAfterRemoval { count = max(count, 1) }
     // Any pending proposal advances the clock too.

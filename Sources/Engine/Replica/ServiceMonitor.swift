@@ -112,7 +112,7 @@ extension Replica {
     }
   }
 
-  /// Counts part of a snapshot or of a large entry as progress, unless storing it is likely to fail.
+  /// Counts part of a snapshot or a large entry as progress, unless storing it is likely to fail.
   package mutating func didReceiveData(now: Instant) {
     guard disk.level > .exhausted, !wasLastSnapshotRejected, isStorageWorking(now: now) else {
       return

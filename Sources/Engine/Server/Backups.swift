@@ -166,7 +166,8 @@ extension Server {
       // Jobs run in order, so a repeated request finds the chunk of the first in the cache.
       let stream = backups.startEncoding(id, from: offset)
       let request = StorageRequest.compute { [work = settings.backupPartWork] in
-        var (stream, budget) = (stream, WorkBudget(limit: work))
+        var stream = stream
+        var budget = WorkBudget(limit: work)
         let bytes = stream?.next(&budget) ?? []
         return .encodedBackup(
           Backups.Chunk(id: id, offset: offset, client: client, stream: stream, bytes: bytes)

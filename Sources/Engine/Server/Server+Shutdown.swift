@@ -38,7 +38,10 @@ extension Server {
       connections[id].beginGracefulShutdown()
       connections.scheduleFlush(id)
     }
-    guard scan.isFinished else { return shutdownPhase = .notifying(scan) }
+    guard scan.isFinished else {
+      shutdownPhase = .notifying(scan)
+      return
+    }
     replica.admission.beginShutdown()
     shutdownPhase = .draining(until: now.advanced(by: settings.shutdownGracePeriod))
   }
@@ -71,7 +74,10 @@ extension Server {
       shutdownPhase = .flushing(ConnectionScan(), until: now.advanced(by: .seconds(1)))
     }
     guard case .flushing(var scan, let deadline) = shutdownPhase else { return }
-    guard now < deadline else { return shutdownPhase = .stopped }
+    guard now < deadline else {
+      shutdownPhase = .stopped
+      return
+    }
     let ids = scan.next(scheduler.visitLimit, in: connections)
     guard !replica.waiterBudget.isExhausted,
       !ids.contains(where: connections.hasPendingClientOutput)

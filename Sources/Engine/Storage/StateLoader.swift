@@ -61,7 +61,8 @@ package struct StateLoader: Sendable {
       wasMoved: wasMoved,
       load: { reader throws(JournalError) in
         // Release the result of any earlier attempt first.
-        (state, memory) = (nil, ReplayMemory(budget))
+        state = nil
+        memory = ReplayMemory(budget)
         state = try load(&reader, from: disk)
       },
       apply: { entry in
@@ -110,9 +111,9 @@ package struct StateLoader: Sendable {
 
   package func makeDecoder() -> StateDecoder {
     var decoder = StateDecoder(machine: machine)
-    (decoder.budget, decoder.leafCapacity, decoder.omitsValues) = (
-      budget, leafCapacity, omitsValues
-    )
+    decoder.budget = budget
+    decoder.leafCapacity = leafCapacity
+    decoder.omitsValues = omitsValues
     return decoder
   }
 }

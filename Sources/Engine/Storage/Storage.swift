@@ -152,7 +152,8 @@ package final class Storage {
     status.repairIndex = journal.repairIndex
     guard status != scrubStatus else { return }
     results.append(.scrubbed(status))
-    (status.newDamage, status.newRepairs) = ([], [])
+    status.newDamage = []
+    status.newRepairs = []
     scrubStatus = status
   }
 

@@ -142,7 +142,8 @@ extension ReplicatedState {
   }
 
   private mutating func finish(_ entry: EntryInProgress, budget: inout WorkBudget) {
-    let (oldestChange, historyBytes) = (keyspace.changes.firstPosition, keyspace.historyBytes)
+    let oldestChange = keyspace.changes.firstPosition
+    let historyBytes = keyspace.historyBytes
     if storageUsage < entry.initialUsage { peakUsage.didDrop(to: storageUsage) }
     // Compact more than the entry added, so that no sequence of entries can outrun compaction.
     let growth = max(potentialFootprint, entry.initialFootprint) - entry.initialFootprint

@@ -57,7 +57,8 @@ extension ReplicatedState {
     _ work: inout WorkBudget,
     into output: inout [UInt8]
   ) throws(Failure) {
-    let (changes, range) = (keyspace.changes, query.range)
+    let changes = keyspace.changes
+    let range = query.range
     let view = try view(of: query, usesHolds: true)
     let first = view.firstHiddenChange ?? changes.position(ofRevision: view.revision + 1)
     let changeCount = changes.nextPosition - first

@@ -153,7 +153,8 @@ extension ReplicatedState {
   ) -> Page? {
     guard requested.countOnly, !view.isLatest, requested.filter == nil else { return nil }
     let query = applyInjectedBug(to: requested)
-    let (start, end) = (query.range.start, query.range.end)
+    let start = query.range.start
+    let end = query.range.end
     let changes = keyspace.changes
     let first = view.firstHiddenChange ?? changes.position(ofRevision: view.revision + 1)
     guard ChangeLog.skipCost * Int(changes.nextPosition - first) < work.remaining else {
@@ -197,7 +198,8 @@ extension ReplicatedState {
     into output: inout [UInt8]
   ) -> (count: UInt64, isLast: Bool) {
     let query = applyInjectedBug(to: requested)
-    let (range, revision) = (query.range, view.revision)
+    let range = query.range
+    let revision = view.revision
     if view.needsNoScan(for: query) {
       let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
       let page = Page(

@@ -184,9 +184,11 @@ package struct ReplicatedState: Sendable {
   /// at or after `end` belong to the current entry, and watchers haven't received them yet.
   mutating func compactHistory(before end: UInt64, atLeast minByteCount: UInt64) {
     if !keyspace.holds.isEmpty { keyspace.holds.removeExpired(now: time.rawValue) }
-    let (byteLimit, retention) = (raisedHistoryByteLimit, historyRetention)
+    let byteLimit = raisedHistoryByteLimit
+    let retention = historyRetention
     let target = keyspace.historyBytes - min(keyspace.historyBytes, minByteCount)
-    var (steps, byteCount) = (limits.cleanupSteps, limits.minCompactionBytes)
+    var steps = limits.cleanupSteps
+    var byteCount = limits.minCompactionBytes
     while keyspace.changes.firstPosition < end {
       guard steps > 0 && byteCount > 0 || keyspace.historyBytes > target else { return }
       if keyspace.historyBytes <= byteLimit {

@@ -87,7 +87,8 @@ struct SlotTable<Element: SlotElement>: Sendable {
   /// Those clusters may have had a later epoch and more slots. The margins for both take about one
   /// in 100,000 of the IDs that clients choose at random, or more once there are over 4,096 slots.
   func mayHaveIssued(_ id: UInt64) -> Bool {
-    let (slot, generation) = (id >> 1 & 0xFF_FFFF, id >> 25 & UInt64(Self.generationLimit - 1))
+    let slot = id >> 1 & 0xFF_FFFF
+    let generation = id >> 25 & UInt64(Self.generationLimit - 1)
     return id & 1 == kind && id >> 56 <= epoch + 8 && generation >= Self.firstPublicGeneration
       && slot < max(slots.count, 4096)
   }

@@ -336,11 +336,15 @@ package struct EtcdCalls: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    let (callID, step) = (correlationID >> 16, Int(correlationID & 0xFFFF))
+    let callID = correlationID >> 16
+    let step = Int(correlationID & 0xFFFF)
     context.budget.charge(bytes: 2 * reply.count)
     if !orphanedLoads.isEmpty, let orphan = orphanedLoads.removeValue(forKey: callID) {
       load.count -= 1
-      guard orphan.count > 1 else { return load.byteCount -= orphan.byteCount }
+      guard orphan.count > 1 else {
+        load.byteCount -= orphan.byteCount
+        return
+      }
       orphanedLoads[callID] = RequestLoad(count: orphan.count - 1, byteCount: orphan.byteCount)
       return
     }
@@ -380,7 +384,10 @@ package struct EtcdCalls: Sendable {
   /// Releases an event's flow control credit once its last call is done with it.
   private mutating func didDeliverEvent(_ id: UInt64) {
     guard let (byteCount, callCount) = queuedEvents.removeValue(forKey: id) else { return }
-    guard callCount == 1 else { return queuedEvents[id] = (byteCount, callCount - 1) }
+    guard callCount == 1 else {
+      queuedEvents[id] = (byteCount, callCount - 1)
+      return
+    }
     heldByteCount -= byteCount
     responses.append(.eventsSent(byteCount: byteCount))
   }
@@ -570,7 +577,8 @@ package struct EtcdCalls: Sendable {
     _ turn: inout EtcdTurn,
     _ failure: EtcdError?
   ) {
-    let (callID, isFinished) = (turn.callID, turn.isFinished)
+    let callID = turn.callID
+    let isFinished = turn.isFinished
     turn.context.callStatistics.sentByteCount += UInt64(turn.producedByteCount)
     Self.record(&activeCall, isFinished: isFinished, failure?.code, &turn.context)
     recordUsage(of: &activeCall, isFinished: isFinished, isWaiting: turn.awaitedSlot != nil)

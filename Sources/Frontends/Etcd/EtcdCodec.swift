@@ -212,7 +212,9 @@ package struct EtcdCodec: ConnectionCodec {
     if headers.method?.isPublic != true {
       switch context.gate.authenticate(headers.credential) {
       case .accepted: break
-      case .pending: return requestAwaitingGate = (stream, endStream)
+      case .pending:
+        requestAwaitingGate = (stream, endStream)
+        return
       case .rejected(let failure):
         context.budget.charge(requests: 2)
         var error = EtcdError(failure)
@@ -279,7 +281,8 @@ package struct EtcdCodec: ConnectionCodec {
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    let (id, callID) = (arrival.stream, UInt64(arrival.stream))
+    let id = arrival.stream
+    let callID = UInt64(arrival.stream)
     guard let method = calls.methodExpectingMessage(callID) else { return }
     var stream =
       buffers.take(id)
@@ -394,7 +397,8 @@ package struct EtcdCodec: ConnectionCodec {
           connection.send(message, on: stream, into: &outbox)
           succeed(stream, &outbox)
         } else {
-          let (block, trailers) = (GRPCHead.responseHeaders, GRPCHead.successTrailers)
+          let block = GRPCHead.responseHeaders
+          let trailers = GRPCHead.successTrailers
           connection.respond(stream, with: block, message, trailers, into: &outbox)
         }
       case .end(let call, let failure):

@@ -323,7 +323,7 @@ package struct RedisCodec: ConnectionCodec {
 
   /// Returns whether an error means that the client is better off on another node.
   ///
-  /// Many Sentinel clients ask for the master only when they connect, so the error alone would leave
+  /// Many Sentinel clients ask for the master only on connecting, so the error alone would leave
   /// them here.
   private static func endsConnection(_ error: RedisError, in state: ServiceState) -> Bool {
     switch state {

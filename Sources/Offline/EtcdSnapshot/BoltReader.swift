@@ -121,7 +121,8 @@ final class BoltReader {
       let bytes = try file.read(at: range.lowerBound, byteCount: count)
       guard bytes.count == count else { throw .corrupt("it was truncated while it was being read") }
       guard count > range.count else { return bytes }
-      (window, windowOffset) = (bytes, range.lowerBound)
+      window = bytes
+      windowOffset = range.lowerBound
     }
     return Array(window[(range.lowerBound - windowOffset)..<(range.upperBound - windowOffset)])
   }
@@ -173,7 +174,8 @@ final class BoltReader {
         Int(BoltFormat.integer(in: table, at: offset + 4 * index, byteCount: 4))
       }
       let keyStart = tableStart + offset + field(1)
-      let (valueStart, previousEnd) = (keyStart + field(2), end)
+      let valueStart = keyStart + field(2)
+      let previousEnd = end
       end = valueStart + field(3)
       guard keyStart >= previousEnd, end <= page.upperBound, field(2) <= Self.maxKeyByteCount else {
         throw invalid("element")

@@ -118,7 +118,8 @@ package struct BoltWriter: Sendable {
     flags: UInt32 = 0
   ) -> Int {
     let byteCount = elements.reduce(BoltFormat.headerByteCount) { $0 + $1.byteCount }
-    let (pageID, pageCount) = (nextPageID, (byteCount - 1) / Self.pageByteCount + 1)
+    let pageID = nextPageID
+    let pageCount = (byteCount - 1) / Self.pageByteCount + 1
     nextPageID += pageCount
     guard !isMeasuring else { return pageID }
     Self.appendHeader(pageID, kind, count: elements.count, pageCount: pageCount, to: &output)

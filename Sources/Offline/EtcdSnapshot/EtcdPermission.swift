@@ -14,7 +14,8 @@ struct EtcdPermission: Hashable {
   init?(decoding bytes: [UInt8]) {
     guard let record = EtcdRecord(decoding: bytes), record.integers[1] <= 2 else { return nil }
     type = record.integers[1]
-    (key, end) = (Array(bytes[record.ranges[2]]), Array(bytes[record.ranges[3]]))
+    key = Array(bytes[record.ranges[2]])
+    end = Array(bytes[record.ranges[3]])
   }
 
   /// Returns the rules that grant as much of the permissions as they can, but nothing more.

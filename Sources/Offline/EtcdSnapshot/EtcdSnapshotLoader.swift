@@ -199,7 +199,8 @@ private final class EtcdSnapshotLoader {
     var shortenedCount = 0
     try reader.forEachEntry(in: buckets["lease"]) { (key, value) throws(EtcdSnapshotError) in
       let record = try readRecord(value)
-      let (id, seconds) = (record.integers[1], Int64(bitPattern: record.integers[2]))
+      let id = record.integers[1]
+      let seconds = Int64(bitPattern: record.integers[2])
       guard id != 0, key == EtcdSnapshotFormat.bigEndian(id) else {
         throw .corrupt("invalid lease at byte \(value.lowerBound)")
       }
@@ -346,8 +347,11 @@ private final class EtcdSnapshotLoader {
     // `etcdutl snapshot restore --bump-revision` records the new revision as an empty entry.
     guard !location.isEmpty else { return }
     let record = try readRecord(location)
-    let (bytes, keyRange, valueRange) = (record.bytes, record.ranges[1], record.ranges[5])
-    let (created, version) = (record.integers[2], record.integers[4])
+    let bytes = record.bytes
+    let keyRange = record.ranges[1]
+    let valueRange = record.ranges[5]
+    let created = record.integers[2]
+    let version = record.integers[4]
     let isValid =
       isDeletion
       ? revisionKey.last == EtcdSnapshotFormat.deletionMarker

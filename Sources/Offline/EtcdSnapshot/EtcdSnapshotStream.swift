@@ -88,7 +88,8 @@ package struct EtcdSnapshotStream: BackupSource {
       var size: [UInt8] = []
       size.append(littleEndian: UInt64(pass.writer.byteCount))
       reservedPages = pass.writer.reservedPages
-      (unsent, pass) = (reservedPages[...], next)
+      unsent = reservedPages[...]
+      pass = next
       return size
     }
     isFinished = true

@@ -204,7 +204,8 @@ package struct BackupContent: Sendable {
     } else {
       var reader = try SnapshotReader(name, in: files, of: nil)
       state = try loader.loadAndVerify(&reader, in: files, options)
-      (cluster, header) = (reader.owner, reader.header)
+      cluster = reader.owner
+      header = reader.header
       salvageReport = []
     }
   }
@@ -214,7 +215,8 @@ package struct BackupContent: Sendable {
     wallClock: UInt64,
     revisionBump: UInt64 = 0
   ) throws(ClusterSeed.SeedError) -> ClusterSeed {
-    let (position, membership) = (header.metadata.position, header.metadata.membership)
+    let position = header.metadata.position
+    let membership = header.metadata.membership
     guard kind != .etcdSnapshot else {
       return try ClusterSeed(
         importing: &state,
@@ -240,7 +242,9 @@ extension StateLoader {
     in files: any ReadableFiles,
     _ options: RestoreOptions
   ) throws(JournalError) -> ReplicatedState {
-    let (name, header, byteCount) = (reader.name, reader.header, reader.fileByteCount)
+    let name = reader.name
+    let header = reader.header
+    let byteCount = reader.fileByteCount
     var reason = "decoded state does not match the snapshot header"
     do throws(JournalError) {
       let state = try load(&reader, from: files) {

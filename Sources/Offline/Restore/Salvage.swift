@@ -155,7 +155,8 @@ struct Salvage {
   /// accepts a wrong correction in the same value as the damage, and it omits the users and leases.
   private static func matchesFinalHash(_ file: SnapshotSalvage) -> Bool {
     guard file.isComplete else { return false }
-    var (hash, unhashed) = (StreamHash(), [UInt8]())
+    var hash = StreamHash()
+    var unhashed = [UInt8]()
     for chunk in file.validChunks {
       guard let content = file.read(chunk) else { return false }
       let bytes = unhashed + content

@@ -66,7 +66,10 @@ package struct BackupFile: Sendable {
   /// Creates a handle to the backup at `path` without opening the file.
   package init(at path: String) { self.init(at: path, named: path) }
 
-  package init(at location: String, named name: String) { (self.location, path) = (location, name) }
+  package init(at location: String, named name: String) {
+    self.location = location
+    path = name
+  }
 
   /// Validates the backup by loading it, as a restore would.
   ///

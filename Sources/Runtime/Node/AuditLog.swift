@@ -113,7 +113,8 @@ final class AuditLog {
 
   private func submit(_ stream: inout Stream) {
     guard !stream.lines.isEmpty else { return }
-    let (file, batch) = (stream.file, stream.lines)
+    let file = stream.file
+    let batch = stream.lines
     stream.lines = []
     guard file.pendingByteCount.load(ordering: .relaxed) <= Self.maxPendingBytes else {
       return worker.queue.perform { file.recordDrop() }

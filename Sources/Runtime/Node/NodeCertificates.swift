@@ -25,7 +25,9 @@ struct NodeCertificates {
     for host: String?,
     log: (@Sendable (RoostLogLevel, String) -> Void)?
   ) throws(NodeError) {
-    (self.tls, self.host, self.log) = (tls, host, log)
+    self.tls = tls
+    self.host = host
+    self.log = log
     certificates = try Self.load(tls, for: host, replacing: nil).certificates
   }
 

@@ -26,7 +26,8 @@ extension NodeEvent {
     switch notice {
     case .leadership(let report):
       let leader = report.leader == .zero ? nil : MemberID(report.leader.rawValue)
-      let (term, isLeader) = (report.term.rawValue, report.role == .leader)
+      let term = report.term.rawValue
+      let isLeader = report.role == .leader
       self = .leadership(NodeLeadership(leader: leader, term: term, isLeader: isLeader))
     case .reply: return nil
     case .members(let members): self = .members(members.map { MemberID($0.rawValue) })

@@ -31,7 +31,9 @@ struct NodeFaultInjector {
     guard now >= nextPollAt else { return false }
     nextPollAt = now + Self.pollInterval
     let previous = blockedAddresses
-    (blockedAddresses, diskDelay, checksInvariants) = ([], 0, false)
+    blockedAddresses = []
+    diskDelay = 0
+    checksInvariants = false
     // A missing file means that there are no faults.
     let text = (try? WholeFile.read(path, limit: Self.maxFileSize)) ?? nil
     for line in String(decoding: text ?? [], as: UTF8.self).split(separator: "\n") {

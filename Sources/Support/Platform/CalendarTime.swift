@@ -8,8 +8,9 @@ package struct CalendarTime: Equatable, Sendable, CustomStringConvertible {
   package init(second: UInt64) { self.second = second }
 
   package var description: String {
+    var time = time_t(clamping: second)
     // SAFETY: `gmtime_r` doesn't keep either pointer, and only integer fields are read.
-    var (time, parts) = (time_t(clamping: second), unsafe tm())
+    var parts = unsafe tm()
     guard unsafe gmtime_r(&time, &parts) != nil else { return "\(second) seconds after 1970" }
     let year = unsafe Int(parts.tm_year) + 1900
     let fields = unsafe [

@@ -49,7 +49,8 @@ package struct ArgumentValue {
     in range: ClosedRange<Duration>,
     defaultUnit: String?
   ) throws(UsageError) -> Duration {
-    let (low, high) = (range.lowerBound.attoseconds, range.upperBound.attoseconds)
+    let low = range.lowerBound.attoseconds
+    let high = range.upperBound.attoseconds
     if let time = Units.time.parse(text, defaultUnit: defaultUnit), (low...high).contains(time) {
       let millisecond = Duration.milliseconds(1).attoseconds
       return Duration(attoseconds: (time + millisecond - 1) / millisecond * millisecond)
@@ -59,7 +60,8 @@ package struct ArgumentValue {
   }
 
   package func size(in range: ClosedRange<Int>, defaultUnit: String?) throws(UsageError) -> Int {
-    let (low, high) = (Int128(range.lowerBound), Int128(range.upperBound))
+    let low = Int128(range.lowerBound)
+    let high = Int128(range.upperBound)
     // A bare number may have thousands separators.
     let plain = (try? number()).map { "\($0)" } ?? text
     if let size = Units.bytes.parse(plain, defaultUnit: defaultUnit), (low...high).contains(size) {

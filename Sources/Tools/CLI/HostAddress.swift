@@ -14,9 +14,13 @@ package struct HostAddress: Hashable, Sendable, CustomStringConvertible {
     let text = Self.addingDefaultPort(to: text)
     if let address = SocketAddress(text) {
       guard !address.isUnixSocket else { return nil }
-      (host, port, isIPAddress) = (address.host, address.port, true)
+      host = address.host
+      port = address.port
+      isIPAddress = true
     } else if let name = HostName(text), name.host.contains(where: \.isLetter) {
-      (host, port, isIPAddress) = (name.host.lowercased(), name.port, false)
+      host = name.host.lowercased()
+      port = name.port
+      isIPAddress = false
     } else {
       return nil
     }

@@ -17,9 +17,8 @@ package enum LocalTime {
   /// Formats a past time as `14:02:11` if it was today, or as `12 Dec 14:02` otherwise.
   package static func text(nanosecondsAgo age: UInt64) -> String {
     let now = time(nil)
-    let (today, date) = (
-      components(of: now), components(of: now - Int(clamping: age / 1_000_000_000))
-    )
+    let today = components(of: now)
+    let date = components(of: now - Int(clamping: age / 1_000_000_000))
     let isToday = (today.year, today.month, today.day) == (date.year, date.month, date.day)
     return isToday
       ? date.timeFields.joined(separator: ":")
@@ -31,7 +30,8 @@ package enum LocalTime {
     let now = SystemClock.wallClock()
     var timestamp = time_t(now.seconds)
     let ageMilliseconds = nanoseconds / 1_000_000
-    let (seconds, milliseconds) = (Int(ageMilliseconds / 1000), Int(ageMilliseconds % 1000))
+    let seconds = Int(ageMilliseconds / 1000)
+    let milliseconds = Int(ageMilliseconds % 1000)
     timestamp -= seconds + (milliseconds > now.milliseconds ? 1 : 0)
     return components(of: timestamp).timeFields.joined(separator: ":")
   }

@@ -12,7 +12,8 @@ package enum Spelling {
 
   /// Returns the edit distance, counting a transposition as one edit.
   private static func distance(_ left: String, _ right: String) -> Int {
-    let (left, right) = (Array(left), Array(right))
+    let left = Array(left)
+    let right = Array(right)
     var rows = [Array(0...right.count)]
     for line in left.indices {
       var row = [line + 1]

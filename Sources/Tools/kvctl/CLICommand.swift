@@ -31,8 +31,11 @@ struct CLICommand: Sendable {
     options: [Option] = [],
     _ action: Action
   ) {
-    (self.usage, self.summary, self.help) = (usage, summary, help)
-    (self.options, self.action) = (options, action)
+    self.usage = usage
+    self.summary = summary
+    self.help = help
+    self.options = options
+    self.action = action
   }
 
   /// The top-level commands by topic, which are closures so that a lookup builds few of them.

@@ -102,7 +102,8 @@ struct Target {
   }
 
   private mutating func configureCalls(_ arguments: inout Arguments) throws(UsageError) {
-    (configuration.failsFast, configuration.prefersFirstEndpoint) = (true, true)
+    configuration.failsFast = true
+    configuration.prefersFirstEndpoint = true
     let variables = ["ROOST_TIMEOUT": Process.environment("ROOST_TIMEOUT") ?? ""]
     arguments.addDefaults(
       from: Arguments(environment: variables, prefix: "ROOST_", options: Self.options)

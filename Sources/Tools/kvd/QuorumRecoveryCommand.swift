@@ -17,7 +17,8 @@ enum QuorumRecoveryCommand {
   /// Runs the command and returns its exit code.
   static func run(_ arguments: Arguments) throws(NodeError) -> Int32 {
     let options = try ServerArguments.parseRecovery(arguments)
-    let (path, cluster) = (options.path, options.cluster)
+    let path = options.path
+    let cluster = options.cluster
     do throws(SystemError) {
       // The service couldn't use files that belong to root.
       try Process.becomeOwner(of: path)

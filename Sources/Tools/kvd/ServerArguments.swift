@@ -82,7 +82,8 @@ enum ServerArguments {
     if !arguments.has("id") {
       let match = try MemberLookup(peers: configuration.peers, hostName: hostName)
         .find(listeningOn: configuration.listen.flatMap { HostAddress($0) })
-      (configuration.id, address) = (match.id, match.address)
+      configuration.id = match.id
+      address = match.address
       // A host beyond the initial members shares their options, but must wait to be added.
       if configuration.peers[match.id] == nil { configuration.startMode = .join }
     } else if configuration.peers[configuration.id] == nil, !joins {
@@ -138,7 +139,8 @@ enum ServerArguments {
   }
 
   private static func readStartMode(_ arguments: inout Arguments) throws(NodeError) -> StartMode {
-    let (bootstraps, joins) = (arguments.flag("bootstrap"), arguments.flag("join"))
+    let bootstraps = arguments.flag("bootstrap")
+    let joins = arguments.flag("join")
     let salvages = arguments.flag("salvage")
     let backup = try mapUsageError { () throws(UsageError) in try arguments.value(of: "restore") }
     let bump = try mapUsageError { () throws(UsageError) in

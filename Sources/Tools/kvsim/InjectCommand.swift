@@ -105,7 +105,9 @@ private struct BugSearch {
 
   /// Runs a worker, and restarts it with the next seed whenever it crashes.
   func supervise(bug: String) -> Result {
-    var (result, seed, isExhausted) = (Result(), firstSeed, false)
+    var result = Result()
+    var seed = firstSeed
+    var isExhausted = false
     while result.finding == nil, !isExhausted, Int(result.cpuSeconds) < cpuSeconds {
       let spent = result.cpuSeconds
       let command = """
@@ -117,7 +119,9 @@ private struct BugSearch {
       while let fields = output.readLine()?.split(separator: "\t"), fields.count == 3 {
         result.cpuSeconds = spent + (Double(fields[1]) ?? 0)
         switch fields[0] {
-        case "seed": (seed, isExhausted) = ((UInt64(fields[2]) ?? seed) + 1, false)
+        case "seed":
+          seed = (UInt64(fields[2]) ?? seed) + 1
+          isExhausted = false
         case "found": result.finding = String(fields[2])
         default: Process.printError("kvsim: \(fields[2])")
         }

@@ -79,7 +79,8 @@ final class FuzzCluster {
   ///
   /// Either the machine was busy then, or the node was, which ``measureStall()`` reports.
   private func checkElection(since term: Term) {
-    let (now, timeout) = (uptime, Duration.seconds(FuzzLimits.electionSeconds))
+    let now = uptime
+    let timeout = Duration.seconds(FuzzLimits.electionSeconds)
     if now - lastTurnEnd > limits.slowTurn { excuseDeadline = now + timeout * 10 }
     lastTurnEnd = now
     guard checksElections, status.term > term, now >= excuseDeadline else { return }
@@ -99,7 +100,8 @@ final class FuzzCluster {
     var pending = targets.enumerated().map { (index: $0, target: $1, start: $1.loopNanoseconds) }
     while isAlive, !pending.isEmpty {
       pending.removeAll { index, target, start in
-        let (sample, socket) = (target.loopNanoseconds, probes[index].socket)
+        let sample = target.loopNanoseconds
+        let socket = probes[index].socket
         if let body = probes[index].replies.next(on: socket) {
           statuses[index] = (try? NodeStatus(decodingAll: body)) ?? statuses[index]
           return true
@@ -119,7 +121,8 @@ final class FuzzCluster {
     for socket in sockets { socket.close() }
     let start = target.loopNanoseconds
     while isAlive {
-      let (before, end) = (target.loopNanoseconds, target.uptime + .milliseconds(50))
+      let before = target.loopNanoseconds
+      let end = target.uptime + .milliseconds(50)
       while target.uptime < end { target.pause() }
       guard target.loopNanoseconds > before + 10_000_000 else { break }
       guard target.loopNanoseconds < start + 50 * limits.stallNanoseconds else {
@@ -175,7 +178,8 @@ final class FuzzCluster {
     defer { socket.close() }
     socket.unsent += NativeDialect.greeting(token: user?.token) + frame
     var replies = ReplyReader(skippedCount: user == nil ? 0 : 1)
-    var (cpuDeadline, deadline) = (UInt64.max, target.uptime + limits.timeout)
+    var cpuDeadline = UInt64.max
+    var deadline = target.uptime + limits.timeout
     while isAlive {
       let isLate = target.loopNanoseconds > cpuDeadline || target.uptime > deadline
       if let body = replies.next(on: socket) { return try? Reply(decodingAll: body) }

@@ -318,7 +318,8 @@ struct GRPCDialect: FuzzDialect {
   }
 
   private func headerBlock(_ path: [UInt8], _ input: InputGenerator) -> [UInt8] {
-    var (block, headers) = (validHeaders(path, input.user), [("te", Array("trailers".utf8))])
+    var block = validHeaders(path, input.user)
+    var headers = [("te", Array("trailers".utf8))]
     if input.oneIn(8) {
       let unit = input.pick(Array("HMSmun".utf8))
       headers.append(("grpc-timeout", input.expand("int") + [unit]))
@@ -352,7 +353,8 @@ struct GRPCDialect: FuzzDialect {
   )
     -> (successes: Int, response: [UInt8])
   {
-    var (successes, response) = (0, [UInt8]())
+    var successes = 0
+    var response = [UInt8]()
     while buffer.count >= 9 {
       let head = Array(buffer.prefix(9))
       let length = head[..<3].reduce(0) { $0 << 8 | Int($1) }

@@ -52,12 +52,16 @@ final class FuzzSocket {
 
   var isOpen: Bool { channel != nil }
 
-  func close() { (channel, unsent) = (nil, []) }
+  func close() {
+    channel = nil
+    unsent = []
+  }
 
   /// Sends and receives as much as the limits allow, and returns whether any bytes moved.
   @discardableResult
   func exchange() -> Bool {
-    let (unsentCount, receivedCount) = (unsent.count, received.count)
+    let unsentCount = unsent.count
+    let receivedCount = received.count
     var budget = min(max(fragmentSize, unsent.count / 8), unsent.count)
     while budget > 0 {
       // A failed send leaves the connection open, because its last replies can still be read.

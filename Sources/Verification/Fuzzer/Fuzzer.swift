@@ -82,7 +82,8 @@ package final class Fuzzer {
   }
 
   private func add(_ user: FuzzUser, _ rules: [UserRule]) {
-    let (name, credential) = (Array("\(user)".utf8), Credential(token: user.token ?? ""))
+    let name = Array("\(user)".utf8)
+    let credential = Credential(token: user.token ?? "")
     cluster.execute(.user(.set(name, rules)))
     cluster.execute(.user(.addToken(user: name, label: [9], ttl: 0, credential)))
   }
@@ -90,7 +91,8 @@ package final class Fuzzer {
   /// Creates a user with a session, a lock, a lease, and keys that all contain its secret.
   private func create(_ user: FuzzUser) {
     let prefixes = Self.prefixes(of: user)
-    let (prefix, database) = (prefixes[0], prefixes[1])
+    let prefix = prefixes[0]
+    let database = prefixes[1]
     add(user, prefixes.map { .write($0) } + [.lock(prefix)])
     let ttl: UInt64 = 365 * 86_400_000
     let session = cluster.execute(.openSession(OpenSession(ttl: ttl, label: user.secret)), as: user)
@@ -239,7 +241,10 @@ package final class Fuzzer {
       for _ in 0..<copies { client.socket.unsent += bytes }
       trafficByteCount += copies * bytes.count
       cluster.report.requestCounts[client.kind, default: 0] += copies * requestCount
-      if input.isLastRequest { return client.isFinished = true }
+      if input.isLastRequest {
+        client.isFinished = true
+        return
+      }
     }
   }
 
@@ -290,7 +295,9 @@ package final class Fuzzer {
   /// Reads a large value in many gRPC calls, whose windows end just before the responses do.
   private func leaveLastBytes(as user: FuzzUser) {
     let socket = cluster.connect(to: victim, over: .tls)
-    var (dialect, unparsed, quietCount) = (GRPCDialect(), ArraySlice<UInt8>(), 0)
+    var dialect = GRPCDialect()
+    var unparsed = ArraySlice<UInt8>()
+    var quietCount = 0
     dialect.withheldCount = input.pick([1, 1, 1 + input.size()])
     socket.unsent += dialect.greeting(input)
     for _ in 0...plan.scale / 4096 where cluster.isAlive && quietCount < 20 {
@@ -347,7 +354,8 @@ package final class Fuzzer {
 
   /// Checks that a well-behaved client is served while the hostile ones are active.
   private func checkBystander() {
-    let (key, user) = (Self.bystanderKey, checksIsolation ? FuzzUser.carol : nil)
+    let key = Self.bystanderKey
+    let user = checksIsolation ? FuzzUser.carol : nil
     let reply =
       plan.scenario == .anonymous
       ? cluster.call(Self.frame(.get(Get(key: key))), as: user, afterTurn: readResponses)

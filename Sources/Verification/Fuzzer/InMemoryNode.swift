@@ -96,7 +96,8 @@ package struct InMemoryNode: Sendable {
   }
 
   private mutating func close(_ id: ConnectionID) {
-    (self[id].isOpen, self[id].unsent) = (false, [])
+    self[id].isOpen = false
+    self[id].unsent = []
     openIDs.removeAll { $0 == id }
   }
 

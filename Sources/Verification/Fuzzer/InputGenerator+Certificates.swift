@@ -30,10 +30,12 @@ extension InputGenerator {
 
   private func publicKey() -> [UInt8] {
     func number(_ size: Int) -> [UInt8] { (0..<size).map { _ in UInt8(1 + below(127)) } }
-    let (ansi, one): ([UInt8], _) = ([42, 134, 72, 206, 61], der(2, [1]))
+    let ansi: [UInt8] = [42, 134, 72, 206, 61]
+    let one = der(2, [1])
     // Square roots, which decompress a point, are slow modulo the prime 141 * 2^640 + 1.
     let prime: [UInt8] = [0, 141] + repeatElement(0, count: 79) + [1]
-    let (field, point) = (der(0x30, der(6, ansi, [1, 1]), der(2, prime)), [2] + number(81))
+    let field = der(0x30, der(6, ansi, [1, 1]), der(2, prime))
+    let point = [2] + number(81)
     let curve = der(
       0x30,
       one,

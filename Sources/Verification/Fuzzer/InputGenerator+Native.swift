@@ -32,7 +32,8 @@ extension InputGenerator {
       return (.backup, request.encoded())
     case 5, 6:
       // An admin that removed or moved a running member would rightly break the cluster.
-      let (member, leader) = (NodeID(pick([4, .max])), NodeID(pick([1, 2, 3, 4, .max])))
+      let member = NodeID(pick([4, .max]))
+      let leader = NodeID(pick([1, 2, 3, 4, .max]))
       let address = pick([[], Array("127.0.0.1:1".utf8), Array(key().prefix(255))])
       let update = MemberUpdate(member, pick([.learner, .voter, .removed]), address: address)
       let request: AdminRequest = pick([
@@ -42,7 +43,9 @@ extension InputGenerator {
       return (.admin, request.encoded())
     case 7:
       var request = InitRequest()
-      (request.backupByteCount, request.offset, request.part) = (number(), number(), key())
+      request.backupByteCount = number()
+      request.offset = number()
+      request.part = key()
       return (.initialize, request.encoded())
     default:
       // Clients must not be able to send the frames that members exchange.
@@ -116,7 +119,8 @@ extension InputGenerator {
   }
 
   private func userChange() -> UserChange {
-    let (name, credential) = (expand("user"), Credential(token: "\(below(4))"))
+    let name = expand("user")
+    let credential = Credential(token: "\(below(4))")
     switch below(7) {
     case 0: return .set(name, list(rule))
     case 1: return .remove(name)
@@ -183,7 +187,8 @@ extension InputGenerator {
     case 0..<3: return .put(Put(key: key(), value: value(), options: writeOptions()))
     case 3:
       if oneIn(4) { return .unlock(Fence(lock: lockName(), token: id(.fencingToken))) }
-      let (suffix, delay) = (oneIn(4) ? key() : [], oneIn(2) ? 0 : ttl())
+      let suffix = oneIn(4) ? key() : []
+      let delay = oneIn(2) ? 0 : ttl()
       return .enqueue(
         Enqueue(prefix: prefix(), suffix: suffix, value: value(), delay: delay, fence: fence())
       )
@@ -241,7 +246,9 @@ extension InputGenerator {
     query.revision = pastRevision()
     if oneIn(2) { query.limit = limit() }
     if oneIn(4) { query.byteLimit = limit() }
-    (query.isReverse, query.keysOnly, query.countOnly) = (oneIn(3), oneIn(4), oneIn(6))
+    query.isReverse = oneIn(3)
+    query.keysOnly = oneIn(4)
+    query.countOnly = oneIn(6)
     if oneIn(4) {
       let revisions = pastRevision()...Revision(.max)
       query.filter = RangeQuery.Filter(modified: revisions, created: .zero...pastRevision())

@@ -79,7 +79,8 @@ final class InputGenerator {
   /// Returns a few elements or, rarely, a number near a limit, which may all be the same.
   func list<Element>(_ element: () -> Element) -> [Element] {
     let count = rarely(12) ? boundary(of: Self.countLimits, upTo: scale / 16) : 1 + below(3)
-    let (wasTame, fuelBefore) = (isTame, fuel)
+    let wasTame = isTame
+    let fuelBefore = fuel
     let isRepeated = count > 3 && oneIn(2)
     isTame = wasTame || count > 3 && !isRepeated
     defer { isTame = wasTame }

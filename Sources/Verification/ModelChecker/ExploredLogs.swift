@@ -63,7 +63,8 @@ struct ExploredLogs {
   /// Returns whether a candidate with log `lhs` could win the vote of a node with log `rhs` (Raft
   /// §5.4.1).
   func isAtLeastAsUpToDate(_ lhs: ID, as rhs: ID) -> Bool {
-    let (term, otherTerm) = (lastTerm(of: lhs), lastTerm(of: rhs))
+    let term = lastTerm(of: lhs)
+    let otherTerm = lastTerm(of: rhs)
     return term != otherTerm ? term > otherTerm : length(of: lhs) >= length(of: rhs)
   }
 

@@ -107,12 +107,17 @@ extension SimulationPlan {
     case .conditions: conditions = defaults.conditions
     case .clocks: clockDrifts = defaults.clockDrifts
     case .limits:
-      (settings, keysPerStep) = (defaults.settings, defaults.keysPerStep)
+      settings = defaults.settings
+      keysPerStep = defaults.keysPerStep
       clientLimits = defaults.clientLimits
       clientSettings = defaults.clientSettings
-      (stateLimits, server, replicaLimits) = (defaults.stateLimits, defaults.server, [:])
+      stateLimits = defaults.stateLimits
+      server = defaults.server
+      replicaLimits = [:]
     case .disks: diskLatency = defaults.diskLatency
-    case .turns: (turnDelay, turnBudget) = (defaults.turnDelay, nil)
+    case .turns:
+      turnDelay = defaults.turnDelay
+      turnBudget = nil
     case .lifecycle: lifecycle = defaults.lifecycle
     }
   }

@@ -79,7 +79,8 @@ extension TestCluster {
     }
     var index: Int?
     if let member { index = try await requireIndex(of: member) }
-    let (name, token) = (Array(user.utf8), "token of user \(user)")
+    let name = Array(user.utf8)
+    let token = "token of user \(user)"
     var changes = [UserChange.set(name, permissions.map(\.rule))]
     if driver.clients.register(user: user) {
       changes.append(.addToken(user: name, label: [49], ttl: 0, Credential(token: token)))

@@ -89,7 +89,8 @@ public final class TestCluster: Sendable {
     requiresAuthentication: Bool = false,
     _ body: (TestCluster) async throws -> Result
   ) async throws -> Result {
-    let (plan, type) = (try makePlan(members: members, seed: seed), try MachineType(machine))
+    let plan = try makePlan(members: members, seed: seed)
+    let type = try MachineType(machine)
     return try await run(plan, type, requiresAuthentication, isolation: #isolation, body)
   }
 

@@ -38,7 +38,9 @@ actor TestClusterDriver: LoopDriver {
       // Save snapshots often, so that members that restart or fall behind load them.
       plan.snapshotByteCount = 2048
     }
-    (self.scheduler, self.clients, self.audit) = (scheduler, clients, audit)
+    self.scheduler = scheduler
+    self.clients = clients
+    self.audit = audit
     memberCount = plan.nodeCount
     loop = VirtualEventLoop(on: scheduler)
     simulation = SimulatedCluster(plan, frontends: [])

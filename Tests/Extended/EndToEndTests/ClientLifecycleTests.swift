@@ -54,7 +54,8 @@ import Testing
   @Test func cancellingRunTaskClosesClient() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
-    let (cluster, observer) = (try servers.client(), try servers.client())
+    let cluster = try servers.client()
+    let observer = try servers.client()
     let service = Task { try await cluster.run() }
     try await cluster.put("me", 1, expiration: .client)
     service.cancel()

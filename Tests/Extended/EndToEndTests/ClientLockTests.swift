@@ -61,7 +61,8 @@ import Testing
   @Test func tryLockAndTimedAcquireFailWhenLockIsHeld() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
-    let (holder, contender) = (try servers.client(), try servers.client())
+    let holder = try servers.client()
+    let contender = try servers.client()
     let grant = try await holder.acquire("l", .shared("s"))
     #expect(try await contender.withLockIfFree("l") { _ in true } == nil)
     #expect(try await contender.acquire("l", timeout: .milliseconds(50)) == nil)
@@ -181,7 +182,8 @@ import Testing
   @Test func releasingGrantDeletesAttachedKeys() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
-    let (cluster, other) = (try servers.client(), try servers.client())
+    let cluster = try servers.client()
+    let other = try servers.client()
     var staleGrant: Grant?
     for round in 0..<2 {
       let grant = try await cluster.acquire("l")

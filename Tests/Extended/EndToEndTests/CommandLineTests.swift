@@ -23,7 +23,8 @@ import Testing
 
   @Test func timeoutVariableAppliesUnlessOptionIsGiven() throws {
     func get(_ options: String..., variable: String) throws -> Kvctl {
-      let (endpoints, environment) = (["unix:/tmp/roost-nobody"], ["ROOST_TIMEOUT": variable])
+      let endpoints = ["unix:/tmp/roost-nobody"]
+      let environment = ["ROOST_TIMEOUT": variable]
       return try Kvctl(["get", "k"] + options, endpoints: endpoints, environment: environment)
     }
     let start = ContinuousClock.now
@@ -104,7 +105,8 @@ import Testing
     let servers = try Servers(1)
     defer { servers.shutDown() }
     try await servers.client().put("key", 1)
-    let (path, original) = ("\(servers.directory)/d1/\(name)", servers.directory + "/original")
+    let path = "\(servers.directory)/d1/\(name)"
+    let original = servers.directory + "/original"
     // The audit log is written in the background.
     try await eventually { FileManager.default.fileExists(atPath: path) }
     servers.crash(1)

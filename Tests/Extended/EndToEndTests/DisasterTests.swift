@@ -104,7 +104,8 @@ import Testing
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let (firstVictim, survivor) = (leader % 3 + 1, (leader + 1) % 3 + 1)
+    let firstVictim = leader % 3 + 1
+    let survivor = (leader + 1) % 3 + 1
     let writes = AcknowledgedWrites()
     let loadTask = try Self.startLoad(servers, into: writes)
     try await Self.wait(for: scaled(30, full: 300), in: writes)
@@ -169,7 +170,8 @@ import Testing
   @Test(.slow) func memberStopsAndKeepsItsLogIfOthersAreRolledBack() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
-    let (files, directory) = (FileManager.default, servers.directory)
+    let files = FileManager.default
+    let directory = servers.directory
     try await servers.client().put("key", "old")
     for node in 1...3 { _ = try await servers.client(of: [node]).get([1]) }
     for node in 1...2 {

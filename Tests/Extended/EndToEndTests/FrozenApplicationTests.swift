@@ -109,7 +109,8 @@ import Testing
       peers: [1: "127.0.0.1:0"],
       dataDirectory: directory
     )
-    (configuration.startMode, configuration.stateMachine) = (mode, Orders.self)
+    configuration.startMode = mode
+    configuration.stateMachine = Orders.self
     if let archive {
       try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
       try tar("-xpzof", archive, "-C", directory)
@@ -119,7 +120,8 @@ import Testing
     }
     let node = try await ClusterNode(configuration)
     var client = ClientConfiguration()
-    (client.timeout, client.sessionLifetime) = (patience, patience)
+    client.timeout = patience
+    client.sessionLifetime = patience
     try await body(Application(node: node, directory: directory, cluster: node.client(client)))
     await node.stop()
   }
@@ -128,7 +130,8 @@ import Testing
     try await withApplication(.bootstrap) { application in
       try await application.populate()
       if let path = ProcessInfo.processInfo.environment["ROOST_RECORD_APPLICATION"] {
-        var (backup, data) = (try await application.cluster.admin.beginBackup(), Data())
+        var backup = try await application.cluster.admin.beginBackup()
+        var data = Data()
         while let chunk = try await backup.next() { data += chunk }
         try data.write(to: URL(fileURLWithPath: path))
       }

@@ -29,9 +29,8 @@ import Testing
 
   @Test(.slow) func importsAndReplacesLargestKeysAndValues() async throws {
     try await withSession { session in
-      let (key, value) = (
-        String(repeating: "k", count: 8192), String(repeating: "v", count: 3 << 19)
-      )
+      let key = String(repeating: "k", count: 8192)
+      let value = String(repeating: "v", count: 3 << 19)
       try session.write([("a", "1"), ("b", value), ("c", ""), (key, value)], to: "large")
       #expect(try summary(ofImporting: "large", session) == "4 new, 0 changed, 0 unchanged")
       try session.require("kvctl export | cmp - large")

@@ -10,7 +10,8 @@ import Testing
 struct InitTests {
   @Test func initCreatesSecureClusterOnce() async throws {
     let workspace = try Workspace()
-    let (first, last) = (workspace.address(1), workspace.address(3))
+    let first = workspace.address(1)
+    let last = workspace.address(3)
     let anonymous = Workspace.kvctl(as: nil)
     try workspace.expect("kvctl setup \(workspace.addresses([1, 2, 3]))")
     try workspace.start([1, 2])

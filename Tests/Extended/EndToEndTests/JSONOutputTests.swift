@@ -14,7 +14,10 @@ import Testing
     let code: Int32
 
     init(_ name: String, _ success: String, failing failure: String, _ code: Int32) {
-      (self.name, self.success, self.failure, self.code) = (name, success, failure, code)
+      self.name = name
+      self.success = success
+      self.failure = failure
+      self.code = code
     }
 
     /// Creates the case of a command that fails only without a cluster.

@@ -187,7 +187,9 @@ import Testing
   }
 
   @Test func backupKeepsFileWithAnotherIdentity() async throws {
-    let (full, empty, other) = (try Servers(1), try Servers(1), try Servers(1, clusterID: "e2e1"))
+    let full = try Servers(1)
+    let empty = try Servers(1)
+    let other = try Servers(1, clusterID: "e2e1")
     defer { for servers in [full, empty, other] { servers.shutDown() } }
     for servers in [full, empty, other] { _ = try await servers.leader() }
     let session = KvctlSession(servers: full)

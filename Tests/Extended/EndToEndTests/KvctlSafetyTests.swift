@@ -30,7 +30,8 @@ import Testing
   }
 
   @Test func childThatSelectsAnotherClusterDoesNotInheritSavedToken() async throws {
-    let (first, second) = (try Servers(1), try Servers(1))
+    let first = try Servers(1)
+    let second = try Servers(1)
     defer { for servers in [first, second] { servers.shutDown() } }
     let session = KvctlSession(servers: first)
     for (name, servers) in [("a", first), ("b", second)] {
@@ -48,7 +49,8 @@ import Testing
   }
 
   @Test func refusesEndpointsOfSeparateClusters() async throws {
-    let (first, second) = (try Servers(1), try Servers(1))
+    let first = try Servers(1)
+    let second = try Servers(1)
     defer { for servers in [first, second] { servers.shutDown() } }
     for servers in [first, second] { _ = try await servers.leader() }
     let session = KvctlSession(servers: first)
@@ -61,7 +63,8 @@ import Testing
   }
 
   @Test func backupNeverChoosesBetweenClusters() async throws {
-    let (current, stray) = (try Servers(1), try Servers(2))
+    let current = try Servers(1)
+    let stray = try Servers(2)
     defer { for servers in [current, stray] { servers.shutDown() } }
     for servers in [current, stray] { _ = try await servers.leader() }
     let session = KvctlSession(servers: current)
@@ -142,7 +145,8 @@ import Testing
     let servers = try await Servers.withStableLeader()
     defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let (lost, healthy) = (leader % 3 + 1, (leader + 1) % 3 + 1)
+    let lost = leader % 3 + 1
+    let healthy = (leader + 1) % 3 + 1
     let session = KvctlSession(servers: servers)
     try session.require("kvctl put k v && kvctl get k", through: [servers.endpoint(lost)])
     servers.crash(lost)

@@ -107,9 +107,8 @@ import Testing
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
-    let (stalledWatcher, writer) = (
-      try WireClient(to: servers.endpoint(1)), try WireClient(to: servers.endpoint(1))
-    )
+    let stalledWatcher = try WireClient(to: servers.endpoint(1))
+    let writer = try WireClient(to: servers.endpoint(1))
     for watchID in UInt64(1)...20 {
       let request = WatchRequest(watch: watchID, range: .all)
       _ = try stalledWatcher.call(.watch, request.encoded())

@@ -96,7 +96,8 @@ import Testing
     let servers = try Servers(3, ["--auto-replace"])
     defer { servers.shutDown() }
     for node in 1...3 { try await servers.client(of: [node]).put("key", node) }
-    let (path, files) = (servers.directory + "/d3", FileManager.default)
+    let path = servers.directory + "/d3"
+    let files = FileManager.default
     servers.crash(3)
     try files.moveItem(atPath: path, toPath: path + "-old")
     try servers.join(3)

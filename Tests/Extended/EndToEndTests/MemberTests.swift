@@ -101,7 +101,8 @@ import Testing
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let (wipedNode, laggingNode) = (leader % 3 + 1, (leader + 1) % 3 + 1)
+    let wipedNode = leader % 3 + 1
+    let laggingNode = (leader + 1) % 3 + 1
     // The lagging node must know the membership to recognize the wiped node as a former member.
     try await servers.waitForLog(of: laggingNode, toContain: "cluster members:")
     servers.crash(laggingNode)
@@ -155,7 +156,8 @@ import Testing
     let leader = try await servers.leader()
     let cluster = try servers.client()
     try await cluster.put([1], [1])
-    let (movedNode, otherFollower) = (leader % 3 + 1, (leader + 1) % 3 + 1)
+    let movedNode = leader % 3 + 1
+    let otherFollower = (leader + 1) % 3 + 1
     servers.crash(movedNode)
     let newAddress = servers.alternateEndpoint(movedNode)
     try servers.start(movedNode, at: newAddress)

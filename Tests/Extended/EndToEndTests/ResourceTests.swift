@@ -79,7 +79,8 @@ import Testing
     // Wait for earlier connections to close. Otherwise, one could close during the loop below and
     // let the node accept a client after it has started rejecting them.
     try await servers.waitForStatus(of: 1) { $0[.connections] == 1 }
-    var (accepted, rejected): ([WireClient], Int) = ([], 0)
+    var accepted: [WireClient] = []
+    var rejected = 0
     for _ in 0..<150 {
       let client = try WireClient(to: servers.endpoint(1))
       if client.hello.result == .accepted { accepted.append(client) } else { rejected += 1 }
@@ -127,7 +128,8 @@ import Testing
     var configuration = servers.configuration()
     configuration.sessionLifetime = .seconds(scaled(300, full: 4))
     let cluster = try ClusterClient(configuration)
-    let (load, writerCount) = (LoadState(), 32)
+    let load = LoadState()
+    let writerCount = 32
     let lease = try await cluster.leases.grant(for: .seconds(300))
     // If the session's renewals are starved, `withLock` throws.
     try await cluster.withLock(.exclusive("held")) { _ in
@@ -166,7 +168,8 @@ import Testing
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let (term, follower) = (try await servers.term(), leader % 3 + 1)
+    let term = try await servers.term()
+    let follower = leader % 3 + 1
     let load = LoadState()
     let address = servers.endpoint(follower)
     let flood = Thread {
@@ -212,7 +215,8 @@ import Testing
       firstReply = try client.next()
       servers.beginShutdown(1)
     }
-    var (written, rejected) = (0, 0)
+    var written = 0
+    var rejected = 0
     while let frame = try firstReply.take() ?? client.next() {
       switch frame.reply {
       case .written: written += 1

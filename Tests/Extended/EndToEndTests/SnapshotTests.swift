@@ -152,7 +152,8 @@ import Testing
     defer { servers.shutDown() }
     _ = try await servers.leader()
     #expect(servers.stop(1) == 0)
-    let (directory, copy) = ("\(servers.directory)/d1", "\(servers.directory)/copy")
+    let directory = "\(servers.directory)/d1"
+    let copy = "\(servers.directory)/copy"
     try FileManager.default.copyItem(atPath: directory, toPath: copy)
     try servers.start(1)
     _ = try await servers.leader()

@@ -18,7 +18,8 @@ import Testing
 
   // Invariants: A15.
   @Test func detectsDifferentHashesAtSameAppliedIndex() {
-    let (first, second) = (Self.state(1, applied: 7, hash: 1), Self.state(2, applied: 7, hash: 1))
+    let first = Self.state(1, applied: 7, hash: 1)
+    let second = Self.state(2, applied: 7, hash: 1)
     #expect([first, second].divergent == [])
     #expect([first, Self.state(2, applied: 8, hash: 2), second].divergent == [])
     #expect([Self.state(3, applied: 7, hash: 2), second, first].divergent == [1, 2, 3])

@@ -35,7 +35,8 @@ import Testing
       environment: [String: String] = [:]
     ) throws {
       let master = unsafe open("/dev/ptmx", O_RDWR | O_NOCTTY | O_CLOEXEC)
-      var (isLocked, ptyNumber): (Int32, Int32) = (0, 0)
+      var isLocked: Int32 = 0
+      var ptyNumber: Int32 = 0
       // Swift doesn't import the TIOCSPTLCK and TIOCGPTN macros, so use their values.
       let didOpenPTY =
         unsafe ioctl(master, 0x4004_5431, &isLocked) == 0
@@ -45,7 +46,9 @@ import Testing
       try #require(terminal >= 0)
       var variables = Kvctl.environment
       variables["ROOST_ENDPOINTS"] = endpoints.joined(separator: ",")
-      (variables["TERM"], variables["NO_COLOR"], variables["LC_ALL"]) = ("xterm", nil, "C.UTF-8")
+      variables["TERM"] = "xterm"
+      variables["NO_COLOR"] = nil
+      variables["LC_ALL"] = "C.UTF-8"
       let process = try TestProcess(
         Servers.binaryDirectory + "/kvctl",
         arguments,
@@ -55,8 +58,10 @@ import Testing
         standardError: .descriptor(terminal)
       )
       close(terminal)
-      var (bytes, buffer) = ([UInt8](), [UInt8](repeating: 0, count: 4096))
-      var (steps, consumedCount) = (steps[...], 0)
+      var bytes = [UInt8]()
+      var buffer = [UInt8](repeating: 0, count: 4096)
+      var steps = steps[...]
+      var consumedCount = 0
       while true {
         let text = String(decoding: bytes[consumedCount...], as: UTF8.self)
         if let step = steps.first, step.isDue(after: text[...]) {

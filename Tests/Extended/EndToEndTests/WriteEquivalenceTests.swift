@@ -187,8 +187,10 @@ import Testing
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
-    let (client, target) = (try servers.client(), try await WriteTarget(servers))
-    let (key, lease) = (Key(bytes: Array(WriteTarget.key.utf8)), LeaseID(target.newLease))
+    let client = try servers.client()
+    let target = try await WriteTarget(servers)
+    let key = Key(bytes: Array(WriteTarget.key.utf8))
+    let lease = LeaseID(target.newLease)
     for (index, row) in (puts + conditionalPuts + updates + expiringUpdates).enumerated() {
       var ways = row.others.flatMap(target.ways)
       if let write = row.swift { ways.append(("Swift", { try await write(client, key, lease) })) }
@@ -205,7 +207,8 @@ import Testing
           let old = try await target.reset(query)
           try await write()
           let isRejected = old == nil && row.etcdRequiresKey && name.contains("/v3/")
-          let (actual, expected) = (try await target.state(), isRejected ? nil : row.result(old))
+          let actual = try await target.state()
+          let expected = isRejected ? nil : row.result(old)
           #expect(actual == expected, "row \(index), key '\(query ?? "missing")': \(name)")
         }
       }

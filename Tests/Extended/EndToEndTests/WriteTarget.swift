@@ -131,7 +131,8 @@ struct WriteTarget {
     let socket = try Socket.connecting(to: try #require(SocketAddress(servers.endpoint(1))))
     let sent = try socket.send(Array(request.utf8), from: 0)
     try #require(sent == request.utf8.count)
-    var (buffer, response) = ([UInt8](repeating: 0, count: 4096), [UInt8]())
+    var buffer = [UInt8](repeating: 0, count: 4096)
+    var response = [UInt8]()
     while true {
       switch try socket.receive(into: &buffer) {
       case .bytes(let count): response += buffer[..<count]

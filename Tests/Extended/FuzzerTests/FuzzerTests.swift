@@ -39,7 +39,8 @@ import Testing
   func scannerFindsBase64SecretSplitAcrossSends(offset: Int) {
     let value = [UInt8](repeating: 0, count: offset) + FuzzUser.bob.secret
     let text = Array(Base64.encode(value).utf8)
-    var (other, owner) = (SecretScanner(recipient: .alice), SecretScanner(recipient: .bob))
+    var other = SecretScanner(recipient: .alice)
+    var owner = SecretScanner(recipient: .bob)
     let results = [other.scan(Array(text[..<9])), other.scan(Array(text[9...])), owner.scan(text)]
     #expect(results.map { $0?.owner } == [nil, .bob, nil])
   }
@@ -57,11 +58,14 @@ import Testing
     sabotage: (FuzzCluster) -> Void = { _ in }
   ) throws -> FuzzReport {
     var plan = FuzzPlan(seed: seed, focus: focus)
-    (plan.scenario, plan.scale, plan.stepCount) = (scenario, 256, steps)
+    plan.scenario = scenario
+    plan.scale = 256
+    plan.stepCount = steps
     // On a busy machine, a debug node that runs scripts can take a minute to serve a new client.
     // Only the limits on its CPU time are independent of the load, so lift those on real time.
     var limits = FuzzLimits(stallNanoseconds: 10_000_000_000, byteCount: 512 << 20)
-    (limits.timeout, limits.slowTurn) = (patience * 5, slowTurn)
+    limits.timeout = patience * 5
+    limits.slowTurn = slowTurn
     let nodes = try NodeProcess.startCluster(
       executable: buildDirectory + "/kvd",
       options: ["--handshake-timeout=1h", "--frame-timeout=1h"],
@@ -75,7 +79,8 @@ import Testing
   @Test(.slow, arguments: FuzzProtocol.allCases)
   func usersStayIsolatedAndManyRequestsSucceed(focus: FuzzProtocol) throws {
     // The requests depend on the timing of the replies, so one run may be too small a sample.
-    var (requestCount, successCount) = (0, 0)
+    var requestCount = 0
+    var successCount = 0
     for seed in UInt64(1)...5 where requestCount <= 100 || successCount <= requestCount / 4 {
       let report = try run(focus: focus, steps: 120, seed: seed)
       #expect(report.violations == [:], "seed \(seed)")
@@ -121,7 +126,10 @@ import Testing
   }
 
   @Test(.slow) func measuresMemoryAndCPUTimeOfProcess() throws {
-    let report = try run { ($0.limits.stallNanoseconds, $0.limits.byteCount) = (0, 1 << 20) }
+    let report = try run {
+      $0.limits.stallNanoseconds = 0
+      $0.limits.byteCount = 1 << 20
+    }
     #expect(report.violations[.memory] != nil && report.violations[.stall] != nil)
   }
 

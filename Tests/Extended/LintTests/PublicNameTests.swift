@@ -42,7 +42,8 @@ import Testing
     let moduleMaps = ["CAssets", "CChecksum", "CJobHook", "CSystem"].flatMap {
       ["-Xcc", "-fmodule-map-file=\(buildDirectory)/Roost\($0).build/module.modulemap"]
     }
-    let (compiler, pipe) = (Process(), Pipe())
+    let compiler = Process()
+    let pipe = Pipe()
     compiler.executableURL = URL(fileURLWithPath: "/usr/bin/env")
     compiler.arguments =
       ["swiftc", "-typecheck", "-diagnostic-style", "llvm", "-I", "\(buildDirectory)/Modules"]

@@ -168,7 +168,8 @@ import Testing
     var explorer = Explorer(model)
     while explorer.stateCount < 100_000, explorer.explore(atMost: 500) {}
     let violation = explorer.violation
-    let (states, depth) = (explorer.stateCount, explorer.depth)
+    let states = explorer.stateCount
+    let depth = explorer.depth
     #expect(violation != nil, "no violation in \(states) states, to depth \(depth)")
     #expect(violation.map { $0.trace.count > depth } ?? true)
   }

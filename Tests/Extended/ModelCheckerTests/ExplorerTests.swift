@@ -11,9 +11,9 @@ import Testing
     var explorer = Explorer(model)
     while explorer.explore(atMost: 1000) {}
     let trace = explorer.violation?.trace ?? []
-    let (isExhausted, prunedCount, states) = (
-      explorer.isExhausted, explorer.prunedCount, explorer.stateCount
-    )
+    let isExhausted = explorer.isExhausted
+    let prunedCount = explorer.prunedCount
+    let states = explorer.stateCount
     #expect(trace == [])
     #expect(isExhausted)
     #expect(prunedCount == 0)

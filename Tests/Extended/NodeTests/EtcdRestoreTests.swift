@@ -21,9 +21,11 @@ import Testing
     defer { try? FileManager.default.removeItem(atPath: root) }
     let position = LogPosition(term: Term(1), index: LogIndex(1))
     var stream = EtcdSnapshotStream(of: ReplicatedState(), at: position, in: ClusterID(0xC1))
-    var (bytes, budget) = ([UInt8](), WorkBudget.unlimited)
+    var bytes = [UInt8]()
+    var budget = WorkBudget.unlimited
     while !stream.isFinished { bytes += stream.next(&budget) }
-    let (path, file) = (root + "/snapshot.db", Data(bytes.dropFirst(8)))
+    let path = root + "/snapshot.db"
+    let file = Data(bytes.dropFirst(8))
     var configuration = NodeConfiguration.singleNode(in: root + "/data")
     configuration.startMode = .restore(from: path, options: .init(revisionBump: .max))
 

@@ -18,7 +18,8 @@ import Testing
 
     init() {
       var importer = StateImporter(into: ReplicatedState(), omitsValues: false)
-      let (bytes, first) = ([UInt8](repeating: 7, count: 500), Revision(2))
+      let bytes = [UInt8](repeating: 7, count: 500)
+      let first = Revision(2)
       let version = StateImporter.Version(created: first, modified: first, number: 1, lease: 0)
       importer.put(bytes.span, bytes.span, version)
       importer.beginLastRevision(Revision(3))
@@ -58,7 +59,10 @@ import Testing
     let mistakes: [String: (inout NodeConfiguration) -> Void] = [
       "--allow-remote": { $0.listen = "192.0.2.1:1" },
       "--listen": { $0.listen = "example.invalid:1" },
-      "--join requires": { ($0.peers, $0.startMode) = ([:], .join) },
+      "--join requires": {
+        $0.peers = [:]
+        $0.startMode = .join
+      },
     ]
     for (advice, configure) in mistakes {
       var configuration = NodeConfiguration.singleNode(in: directory)
@@ -81,7 +85,8 @@ import Testing
     let members = Membership(voters: [NodeID(1)])
     let mark = SnapshotMetadata(index: LogIndex(1), term: Term(1), time: .zero, membership: members)
     let header = SnapshotFileHeader(metadata: mark, stateHash: 1)
-    var (stream, bytes) = (SnapshotStream(header, of: ClusterID(7), from: HugeState()), [UInt8]())
+    var stream = SnapshotStream(header, of: ClusterID(7), from: HugeState())
+    var bytes = [UInt8]()
     while !stream.isFinished { bytes += stream.next() }
     let path = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     try Data(bytes).write(to: URL(fileURLWithPath: path))

@@ -93,10 +93,12 @@ import Testing
       peers: [:],
       dataDirectory: authority.directory + "/2"
     )
-    (second.startMode, second.listen) = (.join, "127.0.0.1:0")
+    second.startMode = .join
+    second.listen = "127.0.0.1:0"
     try configure(&first, host: "192.0.2.1")
     try configure(&second, host: "127.0.0.1")
-    let (leader, joiner) = (try await ClusterNode(first), try await ClusterNode(second))
+    let leader = try await ClusterNode(first)
+    let joiner = try await ClusterNode(second)
     let report = try await joiner.client(.patient()).admin.status().first
     let update = MembershipUpdate(
       2,

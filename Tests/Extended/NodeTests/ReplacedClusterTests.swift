@@ -27,7 +27,8 @@ import Testing
     var node = try await start("first", .bootstrap)
     let survivor = try ClusterClient(.patient(["unix:\(root)/socket"]))
     try await survivor.put("k", "first")
-    var (backup, data) = (try await survivor.admin.beginBackup(), Data())
+    var backup = try await survivor.admin.beginBackup()
+    var data = Data()
     while let part = try await backup.next() { data += part }
     try data.write(to: URL(fileURLWithPath: root + "/backup"))
     let mirror = try await survivor.mirror(as: String.self)

@@ -109,7 +109,9 @@ struct TLSNodeTests {
       tls: try tls?.certificates().clientContext
     )
     let bytes = hello.encoded()
-    var (sent, received, buffer) = (0, [UInt8](), [UInt8](repeating: 0, count: 1 << 16))
+    var sent = 0
+    var received = [UInt8]()
+    var buffer = [UInt8](repeating: 0, count: 1 << 16)
     let deadline = ContinuousClock.now + patience
     while received.count < HelloReply.byteCount, ContinuousClock.now < deadline {
       usleep(1000)

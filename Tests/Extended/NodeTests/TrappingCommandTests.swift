@@ -120,7 +120,8 @@ import Testing
       peers: peers,
       dataDirectory: "\(root)/\(name)"
     )
-    (configuration.startMode, configuration.stateMachine) = (mode, Notes.self)
+    configuration.startMode = mode
+    configuration.stateMachine = Notes.self
     return configuration
   }
 

@@ -27,7 +27,8 @@ import Testing
   // Invariants: G9.
   @Test func watchDeliversNewChanges() async throws {
     try await withSingleNode { node in
-      let (watcher, writer) = (try WireClient(to: node.address), try WireClient(to: node.address))
+      let watcher = try WireClient(to: node.address)
+      let writer = try WireClient(to: node.address)
       let initialRevision = try writer.put("a", [1])
       let reply = try watcher.call(.watch, Self.watchRequest(1))
       #expect(reply.reply == .watching(from: Revision(initialRevision.rawValue + 1)))
@@ -42,7 +43,8 @@ import Testing
 
   @Test func watchReplaysHistoryThenDeliversNewChanges() async throws {
     try await withSingleNode { node in
-      let (watcher, writer) = (try WireClient(to: node.address), try WireClient(to: node.address))
+      let watcher = try WireClient(to: node.address)
+      let writer = try WireClient(to: node.address)
       for value in UInt8(1)...200 { _ = try writer.put("k\(value % 7)", [value]) }
       #expect(
         try watcher.call(.watch, Self.watchRequest(9, from: 1)).reply
@@ -60,7 +62,8 @@ import Testing
 
   @Test func cancelledWatchDeliversNoEvents() async throws {
     try await withSingleNode { node in
-      let (watcher, writer) = (try WireClient(to: node.address), try WireClient(to: node.address))
+      let watcher = try WireClient(to: node.address)
+      let writer = try WireClient(to: node.address)
       _ = try watcher.call(.watch, Self.watchRequest(1))
       _ = try watcher.call(.watch, Self.watchRequest(2))
       for value in UInt8(1)...50 { _ = try writer.put("k", [value]) }
@@ -111,7 +114,8 @@ import Testing
   @Test func slowWatcherUsesBoundedMemoryAndMissesNoEvents() async throws {
     let count = scaled(20, full: 60)
     try await withSingleNode { node in
-      let (watcher, writer) = (try WireClient(to: node.address), try WireClient(to: node.address))
+      let watcher = try WireClient(to: node.address)
+      let writer = try WireClient(to: node.address)
       let watchIDs = UInt64(1)...20
       for watchID in watchIDs {
         _ = try watcher.call(.watch, Self.watchRequest(watchID) { $0.wantsPrevious = true })
@@ -179,8 +183,10 @@ import Testing
 
   @Test func pushesLockGrantToWaiter() async throws {
     try await withSingleNode { node in
-      let (holder, waiter) = (try WireClient(to: node.address), try WireClient(to: node.address))
-      let (holderSession, waiterSession) = (try holder.openSession(), try waiter.openSession())
+      let holder = try WireClient(to: node.address)
+      let waiter = try WireClient(to: node.address)
+      let holderSession = try holder.openSession()
+      let waiterSession = try waiter.openSession()
       let acquire = Command.acquire(Acquire([Acquire.Target(Self.lock)]))
       guard case .lock(.granted(let token)) = try holder.run(acquire, of: holderSession, 1) else {
         throw WireClient.MissingResponseError(expected: "grant")

@@ -146,7 +146,8 @@ struct AdminFixture {
   @Test func strangersCannotFloodLogOrHideOtherMessages() throws {
     var fixture = try AdminFixture()
     let anna = try fixture.logIn("anna", [])
-    let (logCount, auditCount) = (fixture.node.logLines.count, fixture.node.auditLines.count)
+    let logCount = fixture.node.logLines.count
+    let auditCount = fixture.node.auditLines.count
     for number in 0..<1000 {
       let id = fixture.node.node.connect()
       fixture.node.server.didDisconnect(id, because: "error \(number)")

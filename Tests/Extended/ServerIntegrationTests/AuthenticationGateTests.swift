@@ -43,7 +43,8 @@ import Testing
   }
 
   @Test mutating func healthChecksKeepUnauthenticatedConnectionsOpen() throws {
-    let (native, http) = (try node.connect(), try node.open(sending: ""))
+    let native = try node.connect()
+    let http = try node.open(sending: "")
     for _ in 0..<4 {
       node.driver.receive(.frame(.status, 0), on: native)
       node.driver.receive(Array("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n".utf8), on: http)

@@ -111,7 +111,8 @@ import Testing
 
   /// Regression test: each short `SETRANGE` became a large write, regardless of the limit.
   @Test func boundsMemoryOfShortCommandsThatExpandIntoLargeWrites() throws {
-    let (poolSize, size) = (1 << 20, 500_000)
+    let poolSize = 1 << 20
+    let size = 500_000
     var node = try SingleNode { $0.maxClientBufferBytes = poolSize }
     let ids = try (0..<40).map { _ in try node.open(sending: "PING\r\n") }
     node.settle()
@@ -128,7 +129,8 @@ import Testing
 
   /// Regression test: a connection that already held memory could always build its reply.
   @Test(.slow) func boundsMemoryOfLongScriptsThatExpandAfterRead() throws {
-    let (poolSize, size) = (1 << 20, 500_000)
+    let poolSize = 1 << 20
+    let size = 500_000
     var node = try SingleNode { $0.maxClientBufferBytes = poolSize }
     let ids = try (0..<40).map { _ in try node.open(sending: "PING\r\n") }
     node.settle()
@@ -226,7 +228,8 @@ import Testing
   // Invariants: I4.
   @Test func servesLightClientWhileHeavyClientHasBacklog() throws {
     var node = try Self.node()
-    let (heavy, light) = (try node.connect(as: "app"), try node.connect(as: "app"))
+    let heavy = try node.connect(as: "app")
+    let light = try node.connect(as: "app")
     node.driver.receive(.gets("a", count: 100), on: heavy)
     node.driver.turn()
     node.driver.receive(.gets("a-small"), on: light)

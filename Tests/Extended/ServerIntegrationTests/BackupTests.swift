@@ -175,7 +175,8 @@ import Testing
     var state = ReplicatedState()
     try state.execute(.put("k"))
     var node = ServerDriver(voters: [1, 2], state: state)
-    let (accepted, peer) = (node.connectClient(), node.server.didAccept())
+    let accepted = node.connectClient()
+    let peer = node.server.didAccept()
     let client = try #require(accepted)
     let reply = try Self.send(.beginLocal, on: client, of: &node)
     guard case .started(let start) = reply else { throw UnexpectedReply(reply: reply) }
@@ -321,7 +322,8 @@ import Testing
       ["live value", "secret history", "secret tombstone", "secret one-shot", "secret session"]
         .filter { bytes.firstRange(of: Array($0.utf8)) != nil }
     }
-    var (encoder, snapshot) = (StateEncoder(of: state), [UInt8]())
+    var encoder = StateEncoder(of: state)
+    var snapshot = [UInt8]()
     while let chunk = encoder.nextChunk() { snapshot += chunk }
     #expect(texts(in: snapshot).count == 5)
 

@@ -16,7 +16,8 @@ import Testing
 
   init() throws {
     node = try SingleNode(users: ["reader": ["read a", "read redis/"], "app": ["write a"]]) {
-      ($0.maxClientStateBytes, $0.maxClientBufferBytes) = (Self.limit, Self.limit)
+      $0.maxClientStateBytes = Self.limit
+      $0.maxClientBufferBytes = Self.limit
     }
   }
 
@@ -97,7 +98,8 @@ import Testing
     let ids = try ["reader", "app", "root"].map { try node.connect(as: $0) }
     _ = try node.exchange(.gets("a", count: 2), on: ids[2])
     node.driver.server.replica.inject(ReplicaBug.responsesUncharged)
-    (node.driver.node.checksInvariants, node.driver.blockedConnections) = (false, [ids[0]])
+    node.driver.node.checksInvariants = false
+    node.driver.blockedConnections = [ids[0]]
     _ = try node.exchange(.gets("a"), on: ids[0])
     #expect(node.driver.server.invariantViolation?.contains("is charged for 0") == true)
     let budget = MemoryBudget(processByteCount: 512 << 20)
@@ -177,7 +179,8 @@ import Testing
   @Test mutating func closesGRPCClientThatLeavesEndsOfResponsesUnread() throws {
     node = try SingleNode { $0.maxClientBufferBytes = Self.limit }
     try node.run(.put("k", byteCount: 1_000_000))
-    let (id, get) = (try node.open(sending: ""), GRPCFrames.message(GRPCFrames.field(1, "k")))
+    let id = try node.open(sending: "")
+    let get = GRPCFrames.message(GRPCFrames.field(1, "k"))
     let calls = GRPCFrames.calls(.range, get, count: 30)
     node.driver.receive(GRPCFrames.preface(window: 1_000_000) + calls, on: id)
     node.wait(seconds: 1)
@@ -226,13 +229,15 @@ import Testing
     let stalled = try (0..<12).map { _ in try node.connect(as: "reader") }
     node.driver.blockedConnections = Set(stalled)
     for id in stalled { _ = try node.exchange(.gets("a", count: 10), on: id) }
-    let (writer, write) = (try node.connect(as: "app"), node.frame(.put("a2", byteCount: 50_000)))
+    let writer = try node.connect(as: "app")
+    let write = node.frame(.put("a2", byteCount: 50_000))
     #expect(node.driver.server.memory.isFull)
     #expect(try node.exchange(write, on: writer).map(\.errorCode) == [nil])
   }
 
   @Test mutating func connectionStateGivesWayInsteadOfTriggeringBackstop() throws {
-    let (reader, writer) = (try node.connect(as: "reader"), try node.connect(as: "app"))
+    let reader = try node.connect(as: "reader")
+    let writer = try node.connect(as: "app")
     _ = try watch(30, on: reader)
     node.driver.server.didMeasureMemory(18_400_000, of: MemoryBudget(processByteCount: 20_000_000))
     node.settle()

@@ -42,9 +42,12 @@ import Testing
   @Test func bootstrapNoticeRoundTrips() {
     var notice = BootstrapNotice(incarnation: Incarnation(5), condition: .empty)
     EncodingChecks.expectRoundTrip(notice)
-    (notice.condition, notice.identity) = (.member, Self.formerIdentity)
-    (notice.receiverIncarnation, notice.creationMode) = (Incarnation(6), .restore)
-    (notice.admitsAnonymousClients, notice.initialMembers) = (true, [NodeID(1), NodeID(4)])
+    notice.condition = .member
+    notice.identity = Self.formerIdentity
+    notice.receiverIncarnation = Incarnation(6)
+    notice.creationMode = .restore
+    notice.admitsAnonymousClients = true
+    notice.initialMembers = [NodeID(1), NodeID(4)]
     notice.membership = Membership(bootstrap: [Member(NodeID(1))], identity: Self.formerIdentity)
     EncodingChecks.expectRoundTrip(notice)
     EncodingChecks.expectBitFlipsChangeValue(notice)
@@ -133,9 +136,17 @@ import Testing
   @Test func founderIgnoresInitThatUnknownPeerForwards() throws {
     let network = try ServerNetwork(usesTLS: true)
     let hello = Hello(role: .member, cluster: ClusterID(7), sender: NodeID(9), receiver: NodeID(1))
-    let (stranger, peer) = (
-      try network.connect(to: 1, from: .network, certificate: .member("m9"), sending: hello),
-      try network.connect(to: 1, from: .network, certificate: .member("m3"), sending: hello)
+    let stranger = try network.connect(
+      to: 1,
+      from: .network,
+      certificate: .member("m9"),
+      sending: hello
+    )
+    let peer = try network.connect(
+      to: 1,
+      from: .network,
+      certificate: .member("m3"),
+      sending: hello
     )
     network.write(.frame(.forwardInit, 1, InitRequest().encoded()), to: 1, over: peer.id)
     try network.run(for: .milliseconds(50))
@@ -184,7 +195,8 @@ import Testing
 
   @Test func concurrentInitWaitsUntilAttemptIsAbandoned() throws {
     let network = try ServerNetwork()
-    var (first, second) = (InitRequest(), InitRequest())
+    var first = InitRequest()
+    var second = InitRequest()
     first.identity = try network.send(first).identity
     let contention = InitReply(.blocked, "another 'kvctl init' is in progress")
     #expect(try network.send(second, to: 2) == contention)

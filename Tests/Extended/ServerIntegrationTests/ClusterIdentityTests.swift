@@ -41,7 +41,8 @@ import Testing
   /// Returns the notice of a member whose membership lists `incarnation` for the receiver.
   private func notice(_ identity: ClusterIdentity, listing incarnation: UInt64) -> [UInt8] {
     var notice = BootstrapNotice(incarnation: Incarnation(Self.incarnation), condition: .member)
-    (notice.identity, notice.receiverIncarnation) = (identity, Incarnation(incarnation))
+    notice.identity = identity
+    notice.receiverIncarnation = Incarnation(incarnation)
     return .frame(.bootstrap, 0, notice.encoded())
   }
 
@@ -135,7 +136,8 @@ import Testing
   ) throws {
     let end = LogPosition(term: Term(1), index: LogIndex(9))
     var node = ServerDriver(voters: [], incarnation: Self.incarnation, lostLogEnd: end) {
-      ($0.creationMode, $0.peers) = (mode, [ServerSettings.Peer(id: NodeID(1), address: "m1")])
+      $0.creationMode = mode
+      $0.peers = [ServerSettings.Peer(id: NodeID(1), address: "m1")]
     }
     let accepted = node.connectClient(from: .dataDirectory)
     let client = try #require(accepted)
@@ -151,7 +153,8 @@ import Testing
     let network = try ServerNetwork()
     try network.createCluster()
     try network.execute(.put("original"))
-    let (identity, lastIndex) = (network[3].identity, network[3].consensus.lastIndex)
+    let identity = network[3].identity
+    let lastIndex = network[3].consensus.lastIndex
     let disks = (1...3).map { network.stop($0) }
     for id in UInt64(1)...3 { try network.start(id) }
     try network.createCluster()

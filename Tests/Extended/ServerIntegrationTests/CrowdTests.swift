@@ -62,7 +62,8 @@ import Testing
 
     if [.confirmedReads, .watches, .clusterStatus].contains(wait) { network.frozen = [] }
     network.turnInterval = .milliseconds(5)
-    var (remaining, largestStep) = (total, 0)
+    var remaining = total
+    var largestStep = 0
     try network.run(for: .seconds(2)) { _ in
       largestStep = max(largestStep, remaining - waitingCount())
       remaining = waitingCount()

@@ -62,7 +62,8 @@ import Testing
     /// Sends a frame and returns the reply body, or an empty array if there is no reply.
     mutating func send(_ kind: FrameKind, _ body: [UInt8], on id: ConnectionID) throws -> [UInt8] {
       _ = node.takeSent(on: id)
-      var (bytes, body): ([UInt8], [UInt8]) = ([], body)
+      var bytes: [UInt8] = []
+      var body: [UInt8] = body
       // Give each request a unique ID so that it isn't deduplicated.
       frameCount += 1
       if kind == .request { body[9] = frameCount }

@@ -72,12 +72,14 @@ import Testing
     database.put("a", at: 5)
     database.put("b", at: 11)
     let seed = try BackupContent.load(database.pages, salvages: true).seed(revisionBump: bump)
-    let (state, latest) = (try seed.reloadedState(), 11 + bump)
+    let state = try seed.reloadedState()
+    let latest = 11 + bump
     #expect(state.revision == Revision(latest))
     #expect(try state.entries().map(\.modified.rawValue) == [5, 11])
     for (revision, code) in [(latest - 1, .compacted), (latest, nil)] as [(UInt64, ErrorCode?)] {
       #expect(try state.query(.get(Get(key: [97], revision: Revision(revision)))).errorCode == code)
-      var (watches, watchCode) = (WatchTable(state: state), ErrorCode?.none)
+      var watches = WatchTable(state: state)
+      var watchCode: ErrorCode?
       let request = WatchRequest(watch: 1, range: .all, start: Revision(revision))
       do throws(Failure) {
         _ = try watches.start(request, as: WatcherID(connection: 1, watch: 1), by: .none, on: state)

@@ -126,7 +126,8 @@ extension BackupContent {
 extension ClusterSeed {
   /// Writes the seed to a journal's snapshot format and decodes it, as a starting node would.
   func reloadedState() throws -> ReplicatedState {
-    var (encoder, decoder) = (StateEncoder(of: state), StateDecoder(machine: OpaqueMachine()))
+    var encoder = StateEncoder(of: state)
+    var decoder = StateDecoder(machine: OpaqueMachine())
     while let chunk = encoder.nextChunk() { try decoder.add(chunk) }
     return try decoder.finish()
   }
@@ -159,7 +160,8 @@ extension ReplicatedState {
     let index = LogIndex(appliedIndex.rawValue + 1)
     let expiry = ClusterTime(time.rawValue + 1_000_000_000)
     let id = identity ?? .oneShot(OneShotID(high: 3, low: index.rawValue), expiry: expiry)
-    var (payload, output) = ([UInt8](), AppliedOutput())
+    var payload = [UInt8]()
+    var output = AppliedOutput()
     let request = Request(id, command).encoded()
     RequestBatch.append(request.span, of: .owner, to: &payload)
     apply(payload, at: index, time: time, into: &output)

@@ -42,7 +42,8 @@ import Testing
   @Test(arguments: [false, true])
   func handshakesTakeOnlyTheirShareOfTurns(isSplit: Bool) throws {
     var node = try SingleNode(users: ["app": ["write a"]])
-    let (user, flood) = (try node.connect(as: "app"), Self.accept(200, on: &node.driver))
+    let user = try node.connect(as: "app")
+    let flood = Self.accept(200, on: &node.driver)
     if isSplit { node.settle() }
     for id in flood { node.driver.server.markReadable(id) }
     let reads = (0..<40).flatMap { _ in
@@ -55,7 +56,8 @@ import Testing
   @Test(arguments: [false, true])
   func healthCheckDoesNotWaitBehindHandshakes(isAnswered: Bool) throws {
     var node = try SingleNode(users: ["app": ["write a"]])
-    let (probe, flood) = (try node.connect(), Self.accept(100, on: &node.driver))
+    let probe = try node.connect()
+    let flood = Self.accept(100, on: &node.driver)
     for _ in 0..<10 {
       _ = Self.turn(&node.driver, flood: flood, nanoseconds: 0, isAnswered: isAnswered)
     }
@@ -71,7 +73,8 @@ import Testing
     // Both members have the same incarnation here, so the hint for the peer is also this node's.
     let hint = try #require(driver.server.memberHint(for: link))
     var flood = Self.accept(100, on: &driver)
-    let (member, impostor) = (driver.node.connect(), driver.node.connect())
+    let member = driver.node.connect()
+    let impostor = driver.node.connect()
     driver.server.didPeek(at: ([22, 3] + hint + [0])[...], on: member)
     driver.server.didPeek(at: hint.dropLast(), on: impostor)
     for id in [member, impostor] { driver.server.markReadable(id) }
@@ -91,7 +94,8 @@ import Testing
 
   @Test func strangersStayWithinTheirPartOfMemory() throws {
     var node = try SingleNode(users: ["app": ["write a"]]) { $0.maxUnauthenticatedBytes = 1 << 20 }
-    let (user, flood) = (try node.connect(as: "app"), Self.accept(100, on: &node.driver))
+    let user = try node.connect(as: "app")
+    let flood = Self.accept(100, on: &node.driver)
     for _ in 0..<200 {
       _ = Self.turn(&node.driver, flood: flood, nanoseconds: 100_000, isAnswered: false)
       try #require(node.driver.server.memory.stateByteCount(of: .strangers) <= 1 << 20)
@@ -104,7 +108,8 @@ import Testing
 
   @Test func crowdOfHandshakesTakesTurnsWithoutTimingOut() throws {
     var node = try SingleNode {
-      ($0.maxUnauthenticatedBytes, $0.handshakeTimeout) = (1 << 20, .milliseconds(200))
+      $0.maxUnauthenticatedBytes = 1 << 20
+      $0.handshakeTimeout = .milliseconds(200)
     }
     let crowd = Self.accept(100, on: &node.driver)
     // Each client takes 100 turns of a millisecond to finish its handshake.

@@ -72,7 +72,8 @@ import Testing
       node.settle()
       node.driver.server.didDisconnect(id, because: nil)
     }
-    var (sessions, count) = (node.driver.server.nodeSessions, 0)
+    var sessions = node.driver.server.nodeSessions
+    var count = 0
     let user = try #require(sessions.waitingUsers.first)
     while sessions.popWaiting(of: user) != nil { count += 1 }
     #expect((4...10).contains(count) && node.driver.server.memory.byteCount > count * 1_000_000)

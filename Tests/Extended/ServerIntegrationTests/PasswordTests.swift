@@ -93,9 +93,8 @@ import Testing
   }
 
   @Test mutating func snapshotKeepsPasswordWithoutFastHash() throws {
-    var (encoder, decoder) = (
-      StateEncoder(of: node.driver.server.replica.state), StateDecoder(machine: OpaqueMachine())
-    )
+    var encoder = StateEncoder(of: node.driver.server.replica.state)
+    var decoder = StateDecoder(machine: OpaqueMachine())
     var bytes: [UInt8] = []
     while let chunk = encoder.nextChunk() {
       bytes += chunk
@@ -113,11 +112,14 @@ import Testing
     try setPassword("secret", of: "app", iterations: 2000)
     let writer = try node.connect(as: "other")
     var waiting = try (0..<10).map { _ in try beginLogin("app", "secret") }
-    var (turnCount, maxWork, replyCount) = (0, 0, 0)
+    var turnCount = 0
+    var maxWork = 0
+    var replyCount = 0
     while !waiting.isEmpty, turnCount < 200 {
       node.driver.receive(.gets("b"), on: writer)
       node.driver.turn(after: .microseconds(100))
-      (turnCount, maxWork) = (turnCount + 1, max(maxWork, node.driver.server.turnWork))
+      turnCount += 1
+      maxWork = max(maxWork, node.driver.server.turnWork)
       replyCount += try node.takeFrames(.reply, on: writer).count
       waiting = waiting.filter { Self.token(in: node.takeText(on: $0)) == nil }
     }

@@ -91,7 +91,8 @@ import TestSupport
 
     /// Enables authentication, and logs the denied requests of a client that wants to be an admin.
     func enableAuth() throws {
-      let (name, token) = (Array("intruder".utf8), Credential(token: "intruder"))
+      let name = Array("intruder".utf8)
+      let token = Credential(token: "intruder")
       try changeUsers(.setAuthEnabled(true, initialAdmin: Credential(token: "admin")))
       try put(count: 4)
       try changeUsers(.set(name, [.admin]))
@@ -258,7 +259,8 @@ import TestSupport
   /// The largest state is a full store whose history has the deletion of another full store.
   @Test(arguments: [false, true])
   func stateAtFullQuotaRestartsButNotInLessMemory(hasSnapshot: Bool) throws {
-    let (fixture, budget) = (try Fixture(), MemoryBudget(processByteCount: 256 << 10))
+    let fixture = try Fixture()
+    let budget = MemoryBudget(processByteCount: 256 << 10)
     try fixture.run(.configure(.storageQuota, UInt64(try #require(budget.quota))))
     try fixture.put(count: 45)
     try fixture.run(.operation(.deleteRange(DeleteRange(.all))))

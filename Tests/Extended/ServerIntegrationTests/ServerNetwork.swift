@@ -40,7 +40,10 @@ final class ServerNetwork {
       _ server: Server,
       _ storage: Storage
     ) {
-      (self.address, self.disk, self.server, self.storage) = (address, disk, server, storage)
+      self.address = address
+      self.disk = disk
+      self.server = server
+      self.storage = storage
     }
 
     var consensus: Consensus { server.replica.consensus }
@@ -86,7 +89,8 @@ final class ServerNetwork {
     configure: (inout ServerSettings) -> Void = { _ in }
   ) throws {
     var settings = ServerSettings(id: NodeID(id), cluster: ClusterID(7)) { $0.isEmpty ? nil : $0 }
-    (settings.peers, settings.encryption) = (peers, usesTLS ? .required : .off)
+    settings.peers = peers
+    settings.encryption = usesTLS ? .required : .off
     settings.isLoopback = { [usesTLS] _ in !usesTLS }
     configure(&settings)
     let loader = StateLoader()
@@ -173,7 +177,8 @@ final class ServerNetwork {
     on id: UInt64,
     over connection: ConnectionID? = nil
   ) throws -> [UInt8] {
-    let (host, connection) = (self[id], try connection ?? connect(to: id).id)
+    let host = self[id]
+    let connection = try connection ?? connect(to: id).id
     write(.frame(kind, 1, body), to: id, over: connection)
     for _ in 0..<500 where host.output[connection] == nil { try run(for: .milliseconds(10)) }
     let bytes = host.output.removeValue(forKey: connection)
@@ -192,7 +197,8 @@ final class ServerNetwork {
     request.backupByteCount = UInt64(backup.count)
     var reply = try send(request, to: id)
     for _ in 0..<20 where ![.refused, .creating, .exists].contains(reply.stage) {
-      (request.identity, request.offset) = (reply.identity, reply.offset)
+      request.identity = reply.identity
+      request.offset = reply.offset
       request.part = Array(backup.dropFirst(Int(reply.offset)).prefix(backup.count / 3 + 1))
       reply = try send(request, to: id)
     }
@@ -262,7 +268,10 @@ final class ServerNetwork {
         return bytes.count - offset
       }
       guard !sent.isEmpty else { return }
-      guard let remote = host.remotes[id] else { return host.output[id, default: []] += sent }
+      guard let remote = host.remotes[id] else {
+        host.output[id, default: []] += sent
+        return
+      }
       self.host(at: remote.address)?.unread[remote.id, default: []] += sent
       self.host(at: remote.address)?.peerInput.append((remote.id, sent))
     case .close(let id): hangUp(id, of: host)

@@ -91,7 +91,8 @@ import Testing
     #expect(network[3].state.status.keys == keyCount, "the lock's waiter must keep its key")
     try checkCalls(for: condition, on: node)
     guard [.cutOff, .leaderCutOff, .stuck, .diverged].contains(condition) else { return }
-    (network.frozen, network.hungDisks) = ([], [])
+    network.frozen = []
+    network.hungDisks = []
     try network.run(for: .seconds(4))
     try checkCalls(for: .healthy, on: node)
     for (name, id, expected) in streams where expected == "stays" {

@@ -26,7 +26,8 @@ import Testing
   mutating func onlyNewRequestMovesEventsToOlderConnection(sequence: UInt64) throws {
     for _ in 0..<100 { node.turn(after: .milliseconds(50)) }
     let clients = (node.connectClient(), node.connectClient())
-    let (older, newer) = (try #require(clients.0), try #require(clients.1))
+    let older = try #require(clients.0)
+    let newer = try #require(clients.1)
     send(.openSession(OpenSession(ttl: 10_000)), on: older)
     let acquire = Command.acquire(Acquire([Acquire.Target([97])], owner: 1, wait: 0))
     send(acquire, sequence: 2, on: newer)
@@ -40,7 +41,8 @@ import Testing
   @Test mutating func otherClientCannotRedirectLockEvents() throws {
     for _ in 0..<100 { node.turn(after: .milliseconds(50)) }
     let clients = (node.connectClient(from: .loopback), node.connectClient())
-    let (holder, attacker) = (try #require(clients.0), try #require(clients.1))
+    let holder = try #require(clients.0)
+    let attacker = try #require(clients.1)
     send(.user(.setAuthEnabled(true, initialAdmin: Credential(token: "secret"))), on: holder)
     node.receive(.frame(.authenticate, 100, Array("secret".utf8)), on: holder)
     send(.openSession(OpenSession(ttl: 10_000)), on: holder)

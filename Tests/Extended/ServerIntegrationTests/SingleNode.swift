@@ -56,7 +56,8 @@ struct SingleNode {
   mutating func settle() {
     for _ in 0..<10_000 {
       driver.turn(after: .microseconds(10))
-      let (work, limit) = (driver.server.turnWork, driver.server.maxTurnWork)
+      let work = driver.server.turnWork
+      let limit = driver.server.maxTurnWork
       #expect(work <= limit)
       if driver.server.nextDeadline > driver.now { return }
     }
@@ -89,7 +90,8 @@ struct SingleNode {
 
   mutating func takeFrames(_ kind: FrameKind, on id: ConnectionID) throws -> [[UInt8]] {
     let sent = driver.takeSent(on: id)
-    var (input, bodies) = (sent.span, [[UInt8]]())
+    var input = sent.span
+    var bodies = [[UInt8]]()
     while let header = try FrameHeader.next(in: &input, bodyLimit: FrameHeader.bodyLimit) {
       let body = try input.readBytes(header.bodyByteCount)
       if header.kind == kind { bodies.append(body) }

@@ -202,7 +202,8 @@ import TestSupport
       #expect(log.add(payload: payload) == nil)
       return log.checker.execution(of: identity).flatMap { try? Reply(decodingAll: $0.reply) }
     }
-    let (admin, guest) = (PermissionsModel.adminToken, PermissionsModel.guestToken)
+    let admin = PermissionsModel.adminToken
+    let guest = PermissionsModel.guestToken
     for id in UInt64(1)...10 {
       let step = log.checker.permissions.nextSetupStep ?? .user(.set(Array("guest".utf8), []))
       _ = execute(Self.oneShotIdentity(id), step, as: admin)
@@ -282,7 +283,8 @@ import TestSupport
       let reply = Reply.value(revision: Revision(revision), entry).encoded()
       return record.check(Self.call(get, .replied(reply)))
     }
-    let (first, second) = (record.changes[0].entry, record.changes[1].entry)
+    let first = record.changes[0].entry
+    let second = record.changes[1].entry
     #expect(checkRead(first, at: 2) == nil, "a stale but consistent read is valid")
     #expect(checkRead(second, at: 2) != nil)
     #expect(checkRead(first, at: 3) != nil)
@@ -297,7 +299,8 @@ import TestSupport
       let kind = CallKind.query(.serializable, .range(query))
       return record.check(Self.call(kind, .replied(Reply.page(page).encoded())))
     }
-    let (a, b) = (record.changes[2].entry, record.changes[3].entry)
+    let a = record.changes[2].entry
+    let b = record.changes[3].entry
     #expect(checkRead([a, b], 2, at: 5) == nil)
     #expect(checkRead([a], 1, at: 4) == nil)
     #expect(checkRead([a], 1, at: 5) != nil)

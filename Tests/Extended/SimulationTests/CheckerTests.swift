@@ -171,7 +171,8 @@ import TestSupport
       #expect(model.observe(queuedAcquire, reply, at: .zero, isFirst: true) == nil)
     }
     var fair = model
-    let (first, granted) = (SequenceNumber(1), Reply.lock(.granted(token: 1)))
+    let first = SequenceNumber(1)
+    let granted = Reply.lock(.granted(token: 1))
     fair.beginEntry()
     #expect(fair.observe(SessionID(1), first, granted, at: .zero) == nil)
     #expect(fair.endEntry() == nil)
@@ -306,7 +307,8 @@ import TestSupport
     }
     add(openRequest, 1, at: 1)
     let session = checker.locks.sessions.keys.first ?? 0
-    let (now, later) = (Instant(nanoseconds: 5), Instant(nanoseconds: 6))
+    let now = Instant(nanoseconds: 5)
+    let later = Instant(nanoseconds: 6)
     #expect(checker.checkAssumedValidity(in: session, until: later, at: now) == nil)
     add(nil, 2, at: 101)
     #expect(checker.checkAssumedValidity(in: session, until: later, at: now) != nil)

@@ -86,7 +86,8 @@ import Testing
     var error: ErrorCode?
     for key in 0..<100 where error == nil { error = try cluster.put(key) }
     try cluster.run(seconds: 1)
-    let (large, small) = (cluster.nodes[0].replica, cluster.nodes[2].replica)
+    let large = cluster.nodes[0].replica
+    let small = cluster.nodes[2].replica
     #expect(error == .storageQuotaExceeded && large.state.quotaMember == small.id)
     #expect(small.diskSpace == .available && small.applied == large.applied)
     #expect(try cluster.send(.configure(.storageQuota, 1 << 20)) == .invalidSetting)
@@ -100,7 +101,8 @@ import Testing
       try cluster.run(seconds: 1)
       try #require(try cluster.put(key) == nil)
     }
-    let (large, small) = (cluster.nodes[0], cluster.nodes[2])
+    let large = cluster.nodes[0]
+    let small = cluster.nodes[2]
     #expect(small.replica.diskSpace != .available && small.replica.applied < large.replica.applied)
     #expect(try cluster.deleteAll() == nil)
     try cluster.run(seconds: 1)
@@ -114,7 +116,8 @@ import Testing
   @Test(.slow, arguments: scaled(2, full: 1)...2 as ClosedRange<UInt64>)
   func simulationDeletesKeysWhileAllDisksAreFull(seed: UInt64) {
     var plan = SimulationPlan(faultFreeSeed: seed, duration: 3_000_000_000)
-    (plan.settlingTime, plan.probeTime) = (2_000_000_000, 500_000_000)
+    plan.settlingTime = 2_000_000_000
+    plan.probeTime = 500_000_000
     plan.workload.rareOperations = 10
     plan.hasUsers = seed == 2
     plan.clients[0].hasSession = false

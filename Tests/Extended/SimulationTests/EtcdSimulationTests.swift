@@ -90,7 +90,8 @@ import Testing
 
   @Test func modelRejectsStaleReadsAndMisreportedWrites() {
     let (calls, record) = Self.history()
-    var (readCount, writeCount) = (0, 0)
+    var readCount = 0
+    var writeCount = 0
     for call in calls {
       guard case .replied(let result, let revision) = call.outcome else { continue }
       let next = Revision(revision.rawValue + 1)

@@ -44,9 +44,9 @@ import Testing
 
   // Invariants: K9, S5.
   @Test(.slow) func findsDefectsThatNeedSecondRestoreIdlenessOrUnbrokenLoad() {
-    var (restoring, idle, busy) = (
-      ShortSimulation.makePlan(), Self.makeSmallPlan(), Self.makeSmallPlan()
-    )
+    var restoring = ShortSimulation.makePlan()
+    var idle = Self.makeSmallPlan()
+    var busy = Self.makeSmallPlan()
     restoring.lifecycle.restores = [.backup, .earlierData, .earlierData]
     restoring.clients[1].watchCount = 2
     idle.lifecycle.procedures = [.idle]
@@ -163,11 +163,13 @@ import Testing
       var plan = ShortSimulation.makePlan(seed: seed)
       plan.workload.locks = 40
       for index in plan.clients.indices {
-        (plan.clients[index].hasSession, plan.clients[index].usesSingleEndpoint) = (index > 0, true)
+        plan.clients[index].hasSession = index > 0
+        plan.clients[index].usesSingleEndpoint = true
       }
       plan.diskLatency.background = 20_000_000...60_000_000
       plan.faults = [Fault(time: 2_000_000_000, action: .diskLoss(node: 1, downtime: 1_000_000))]
-      (plan.duration, plan.settlingTime) = (3_500_000_000, 1_500_000_000)
+      plan.duration = 3_500_000_000
+      plan.settlingTime = 1_500_000_000
       let report = SimulatedCluster(plan, frontends: allFrontends).run()
       #expect(report.passed, "seed \(seed): \(report)")
       if marks.allSatisfy({ report.marks[$0.rawValue] != nil }) { hasReachedMarks = true }

@@ -17,7 +17,8 @@ import Testing
     isRestricted: Bool = false
   ) -> String? {
     var status = StateStatus()
-    (status.keys, status.keyBytes) = (10, 10_000)
+    status.keys = 10
+    status.keyBytes = 10_000
     var model = QuotaModel()
     _ = model.observe(.configure(.storageQuota, quota), .done, isRestricted: false)
     model.beginEntry(byteCount: 50, before: status, after: status)

@@ -26,8 +26,10 @@ import Testing
     for seed in UInt64(1)...20 where isFullTestRun || lossCount == 0 {
       var plan = SimulationPlan(faultFreeSeed: seed, duration: 3 * Self.second)
       plan.snapshotByteCount = 2500
-      (plan.journal.blockSize, plan.journal.maxRetainedLogBytes) = (4096, 0)
-      (plan.journal.maxRecycledSegments, plan.journal.repackDivisor) = (4, 1000)
+      plan.journal.blockSize = 4096
+      plan.journal.maxRetainedLogBytes = 0
+      plan.journal.maxRecycledSegments = 4
+      plan.journal.repackDivisor = 1000
       let action = FaultAction.missingFile(node: 1, seed: seed, downtime: 1_000_000)
       plan.faults = [Fault(time: 2 * Self.second, action: action)]
       let report = ShortSimulation.run(plan)

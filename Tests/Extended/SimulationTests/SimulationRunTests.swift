@@ -56,7 +56,8 @@ import Testing
   private static func bulkPlan(seed: UInt64) -> SimulationPlan {
     var plan = SimulationPlan(faultFreeSeed: seed, duration: scaled(1, full: 2) * Self.second)
     plan.tunings = [4, 9, 56].map { NodeTuning(leafCapacity: $0) }
-    (plan.workload.bulkCalls, plan.stateLimits.scanKeys) = (60, 16)
+    plan.workload.bulkCalls = 60
+    plan.stateLimits.scanKeys = 16
     return plan
   }
 

@@ -71,7 +71,8 @@ final class SmallDiskCluster {
   init(diskKilobytes: [Int], areShared: Bool = true) throws {
     for (index, kilobytes) in diskKilobytes.enumerated() {
       let disk = SimulatedDisk()
-      (disk.size, disk.capacity) = (kilobytes << (areShared ? 15 : 10), kilobytes << 10)
+      disk.size = kilobytes << (areShared ? 15 : 10)
+      disk.capacity = kilobytes << 10
       let id = NodeID(UInt64(index + 1))
       nodes.append(try Node(id, on: disk, of: diskKilobytes.count, now: now))
     }

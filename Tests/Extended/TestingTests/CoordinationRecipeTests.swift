@@ -89,7 +89,8 @@ import Testing
   // Invariants: R4.
   @Test func barrierOpensWhenOwnerCloses() async throws {
     try await withFastCluster { test in
-      let (owner, gate) = (try test.client(), Barrier("g", in: test.cluster))
+      let owner = try test.client()
+      let gate = Barrier("g", in: test.cluster)
       try await gate.pass()
       try await Barrier("g", in: owner).close(expiration: .client)
       let start = test.clock.now

@@ -73,7 +73,8 @@ import Testing
 
   @Test func disconnectedClientsSeeFailureThatIsResetMeanwhile() async throws {
     try await withFastCluster { test in
-      let (worker, coordinator) = (try test.client(), try test.client())
+      let worker = try test.client()
+      let coordinator = try test.client()
       let participant = Self.participate(worker, for: 100)
       try await test.sleep(0.5)
       let waiter = Task { try await ErrorGroup("g", in: coordinator).wait() }

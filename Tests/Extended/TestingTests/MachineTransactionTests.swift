@@ -81,7 +81,8 @@ import Testing
       try await test.cluster.put("app/text", String(repeating: "x", count: 2000))
       if row.event == .staleFence { try await client.release(grant) }
       if row.event == .fullQuota { try await test.cluster.configure(.storageQuota, to: 1000) }
-      var (attempts, result) = (0, "")
+      var attempts = 0
+      var result = ""
       do {
         let response = try await shop.apply(row.command, under: grant) { transaction in
           attempts += 1

@@ -33,7 +33,8 @@ import Testing
     var lastAmount: Int?
 
     mutating func apply(_ amount: Int, at context: ApplyContext) -> Int {
-      (total, lastAmount) = (total + amount, amount)
+      total += amount
+      lastAmount = amount
       return total
     }
   }

@@ -113,7 +113,8 @@ import Testing
 
   @Test func waiterIsNotifiedInsteadOfPolling() async throws {
     try await Self.withThreeClusters { tests in
-      let (test, counter) = (tests[0], CallCounter())
+      let test = tests[0]
+      let counter = CallCounter()
       let ttl = Duration.seconds(2)
       let holder = try await Self.hold(MajorityLock("l", on: tests.map(\.cluster), ttl: ttl), test)
       let lock = MajorityLock("l", on: try tests.map { try counter.client(of: $0) }, ttl: ttl)
@@ -132,7 +133,8 @@ import Testing
 
   @Test func singleAttemptTakesOverFromCrashedHolder() async throws {
     try await Self.withThreeClusters { tests in
-      let (clients, ttl) = (try tests.map { try $0.client() }, Duration.seconds(3))
+      let clients = try tests.map { try $0.client() }
+      let ttl = Duration.seconds(3)
       let holder = try await Self.hold(MajorityLock("l", on: clients, ttl: ttl), tests[0])
       for (test, client) in zip(tests, clients) { await test.inject(.kill, into: client) }
       let lock = MajorityLock("l", on: tests.map(\.cluster), ttl: ttl)

@@ -22,7 +22,8 @@ import Testing
         let task = Self.join(test.cluster, as: step)
         try await test.clock.sleep(for: .microseconds(20 * step * step))
         task.cancel()
-        let (error, count) = (await task.failure, try await test.cluster.count())
+        let error = await task.failure
+        let count = try await test.cluster.count()
         #expect(error is CancellationError && count == 0)
       }
     }
@@ -49,7 +50,8 @@ import Testing
         await test.inject(.disconnect, into: client, for: .seconds(3))
       }
       try await test.sleep(5)
-      let (count, locks) = (try await test.cluster.count(), try await test.cluster.admin.locks())
+      let count = try await test.cluster.count()
+      let locks = try await test.cluster.admin.locks()
       #expect(count == 0 && locks.isEmpty)
     }
   }
@@ -61,7 +63,8 @@ import Testing
       try await test.sleep(1)
       await test.inject(.sessionExpiry, into: client, for: .seconds(1))
       let second = Self.join(test.cluster, as: 2)
-      let (error, member) = (await first.failure, try await Self.member(test))
+      let error = await first.failure
+      let member = try await Self.member(test)
       #expect(error is MembershipGroup<Int>.NameInUse && member == 2)
       second.cancel()
     }

@@ -85,7 +85,8 @@ import Testing
 
   @Test func nestedPermitWaitsForOtherHolder() async throws {
     try await TestCluster.with(members: 1) { test in
-      let (cluster, other) = (test.cluster, try test.client())
+      let cluster = test.cluster
+      let other = try test.client()
       let permit = LockTarget.permits(of: 2, "s")
       let grant = try await other.acquire(permit)
       async let nested = cluster.withLock(permit) { _ in
@@ -100,7 +101,8 @@ import Testing
 
   @Test func otherClientsAndDetachedTasksWaitForEnclosingLock() async throws {
     try await TestCluster.with(members: 1) { test in
-      let (cluster, other) = (test.cluster, try test.client())
+      let cluster = test.cluster
+      let other = try test.client()
       let detached = try await cluster.withLock("a") { _ in
         let result = try await other.withLockIfFree(.exclusive("a", reentrant: true)) { _ in true }
         #expect(result == nil)

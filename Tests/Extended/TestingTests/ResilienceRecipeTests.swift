@@ -12,7 +12,8 @@ import Testing
     in test: TestCluster,
     _ take: (ClusterClient) async throws -> Bool
   ) async throws -> [Duration] {
-    let (clients, start) = (try (0..<3).map { _ in try test.client() }, test.clock.now)
+    let clients = try (0..<3).map { _ in try test.client() }
+    let start = test.clock.now
     var admissions: [Duration] = []
     for index in 0..<100 {
       if try await take(clients[index % 3]) {
@@ -33,9 +34,8 @@ import Testing
       #expect(times.count >= 15)
       // The times include the latency of the replies, which varies.
       #expect(zip(times, times.dropFirst(5)).allSatisfy { $1 - $0 > window * 0.95 }, "\(times)")
-      let (start, limiter) = (
-        test.clock.now, SlidingWindow("v", limit: 5, per: window, in: test.cluster)
-      )
+      let start = test.clock.now
+      let limiter = SlidingWindow("v", limit: 5, per: window, in: test.cluster)
       for _ in 0..<11 { try await limiter.wait() }
       #expect(start.duration(to: test.clock.now) >= window * 2)
     }
@@ -97,9 +97,8 @@ import Testing
   @Test func preferLinearizableFallsBackToStaleReadWithoutLeader() async throws {
     try await TestCluster.with { test in
       try await test.withFastForward {
-        let (cluster, level) = (
-          test.cluster, ReadConsistency.preferLinearizable(orWithin: .seconds(60))
-        )
+        let cluster = test.cluster
+        let level = ReadConsistency.preferLinearizable(orWithin: .seconds(60))
         try await cluster.put("k", 1)
         #expect(try await cluster.get("k", as: Int.self, consistency: level)?.value == 1)
         try await test.sleep(0.1)
@@ -121,7 +120,8 @@ import Testing
       configuration.failsFast = true
       let client = try test.client(configuration)
       await test.inject(.disconnect, into: client, for: .seconds(600))
-      var (policy, count) = (Retrier(initialBackoff: .milliseconds(1)), 0)
+      var policy = Retrier(initialBackoff: .milliseconds(1))
+      var count = 0
       let error = await #expect(throws: RoostError.self) {
         try await policy.run {
           count += 1

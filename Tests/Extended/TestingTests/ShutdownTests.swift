@@ -10,8 +10,10 @@ import Testing
     try await withFastCluster { test in
       // The first closure outlasts the session's TTL, and the second outlasts the shutdown too.
       var configuration = ClientConfiguration()
-      (configuration.sessionLifetime, configuration.shutdownTimeout) = (.seconds(2), .seconds(5))
-      let (client, gauge) = (try test.client(configuration), OccupancyGauge())
+      configuration.sessionLifetime = .seconds(2)
+      configuration.shutdownTimeout = .seconds(5)
+      let client = try test.client(configuration)
+      let gauge = OccupancyGauge()
       let holder = Task {
         try await client.withLock("l") { _ in
           try await gauge.occupy {
@@ -33,7 +35,8 @@ import Testing
 
   @Test func closureCanCloseItsOwnClient() async throws {
     try await withFastCluster { test in
-      let (client, start) = (try test.client(), test.clock.now)
+      let client = try test.client()
+      let start = test.clock.now
       _ = try? await client.withLock("l") { _ in await client.close() }
       try await client.run()
       try await test.cluster.withLock("l") { _ in }
@@ -43,7 +46,8 @@ import Testing
 
   @Test func lossOfEnclosingLockEndsDraining() async throws {
     try await withFastCluster { test in
-      let (queue, start) = (WorkQueue<Int>("w", in: test.cluster), test.clock.now)
+      let queue = WorkQueue<Int>("w", in: test.cluster)
+      let start = test.clock.now
       try await queue.add(1)
       _ = try? await test.cluster.withLock("l") { _ in
         try await queue.run(workers: 1, drainTimeout: .seconds(30)) { _ in
@@ -110,7 +114,8 @@ import Testing
 
   @Test func poolOutlivesLostLockUnderWhichItsTaskWasCreated() async throws {
     try await withFastCluster { test in
-      let (client, queue) = (test.cluster, WorkQueue<Int>("w", in: test.cluster))
+      let client = test.cluster
+      let queue = WorkQueue<Int>("w", in: test.cluster)
       var pool: Task<Void, any Error>?
       _ = try? await client.withLock("setup") { _ in
         pool = Task {
@@ -133,7 +138,8 @@ import Testing
 
   @Test func concurrentClosesAllWaitForDrainingJobs() async throws {
     try await withFastCluster { test in
-      let (client, gauge) = (try test.client(), OccupancyGauge())
+      let client = try test.client()
+      let gauge = OccupancyGauge()
       let queue = WorkQueue<Int>("w", in: client)
       for job in 0..<3 { try await queue.add(job) }
       let pool = Task {

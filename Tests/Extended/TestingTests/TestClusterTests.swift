@@ -65,7 +65,8 @@ import Testing
   @Test(.slow, .hangTimeout)
   func reportsLockLossWhenRenewalFails() async throws {
     try await TestCluster.with { test in
-      let (cluster, otherClient) = (test.cluster, try test.client())
+      let cluster = test.cluster
+      let otherClient = try test.client()
       let heldGrant = Mutex<Grant?>(nil)
       var loss: LockLoss?
       do {

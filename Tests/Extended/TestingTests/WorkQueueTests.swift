@@ -49,7 +49,8 @@ import Testing
   func jobCostsThreeCalls(shape: (Int, Int), trickles: Bool) async throws {
     let pool = (clients: shape.0, workers: shape.1)
     try await Self.withCluster { test in
-      let (queue, calls) = (WorkQueue<Int>("w", in: test.cluster), Recording<String>())
+      let queue = WorkQueue<Int>("w", in: test.cluster)
+      let calls = Recording<String>()
       let jobCount = 40
       if !trickles { for job in 0..<jobCount { try await queue.add(job) } }
       let pools = try (0..<pool.clients).map { _ in
@@ -224,7 +225,8 @@ import Testing
   @Test(arguments: [false, true])
   func poolDrainsJobsInProgress(closesClient: Bool) async throws {
     try await Self.withCluster { test in
-      let (client, queue) = (try Self.client(of: test), WorkQueue<Int>("w", in: test.cluster))
+      let client = try Self.client(of: test)
+      let queue = WorkQueue<Int>("w", in: test.cluster)
       for seconds in [3, 60, 1] { try await queue.add(seconds) }
       let pool = Task {
         try await WorkQueue<Int>("w", in: client).run(workers: 2, drainTimeout: .seconds(5)) {
@@ -287,7 +289,8 @@ import Testing
 
   @Test func idleConsumersSurviveSessionExpiry() async throws {
     try await Self.withCluster { test in
-      let (client, jobs) = (try Self.client(of: test), Recording<Int>())
+      let client = try Self.client(of: test)
+      let jobs = Recording<Int>()
       let pool = Task {
         try await WorkQueue<Int>("w", in: client).run(workers: 2) { jobs.append($0.job) }
       }

@@ -83,7 +83,8 @@ import Testing
         table.insert(step, for: id)
         model[id] = step
       } else if random.below(2) == 0 {
-        let (removed, expected) = (table.remove(id), model.removeValue(forKey: id))
+        let removed = table.remove(id)
+        let expected = model.removeValue(forKey: id)
         #expect(removed == expected)
       }
       #expect(table[id] == model[id] && table.count == model.count)

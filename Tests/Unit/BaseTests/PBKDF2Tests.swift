@@ -14,7 +14,8 @@ import Testing
       salt: Array("salt".utf8),
       iterationCount: iterationCount
     )
-    var (key, sliceCount) = ([UInt8]?.none, 0)
+    var key: [UInt8]?
+    var sliceCount = 0
     while key == nil {
       var budget = WorkBudget(limit: 1)
       key = derivation.advance(&budget)

@@ -211,7 +211,8 @@ extension Capability {
   ) throws -> UInt {
     let disk = try FileDisk(at: path)
     try #require(disk.backend == .ring)
-    let (count, byteCount) = (4, 64 * DiskBuffer.alignment)
+    let count = 4
+    let byteCount = 64 * DiskBuffer.alignment
     try disk.perform(.fill("file", byteCount: count * byteCount))
     for index in 0..<count {
       let buffer = DiskBuffer(capacity: byteCount)
@@ -309,7 +310,8 @@ extension Capability {
   // Invariants: D23.
   @Test func rejectsCopiedDirectoryButAllowsRename() throws {
     let scratch = try ScratchDirectory()
-    let (original, other) = (scratch.path + "/original", scratch.path + "/other")
+    let original = scratch.path + "/original"
+    let other = scratch.path + "/other"
     func open(_ path: String) throws {
       let disk = try FileDisk(at: path)
       _ = try Journal.open(on: disk, as: Self.identity, settings: Self.settings)

@@ -160,7 +160,8 @@ import Testing
     let request = try #require(Self.messages.first { $0.method == method }).request()
     let now = Instant(nanoseconds: 1)
     var context = CodecContext(now: now, clusterTime: .zero, random: SplitMix64(seed: 1))
-    var (calls, output) = (EtcdCalls(), CodecOutput())
+    var calls = EtcdCalls()
+    var output = CodecOutput()
     calls.begin(1, method, for: nil, now: now)
     calls.handle(message: request.span, for: 1, &context, &output)
     let correlationID = try #require(output.requests.first).correlationID

@@ -37,7 +37,8 @@ import Testing
   }
 
   @Test func rejectsWatchFromNegativeRevision() throws {
-    var (client, request) = (GRPCClient(), Self.key)
+    var client = GRPCClient()
+    var request = Self.key
     request.append(field: 3, UInt64.max)
     let response = try #require(client.call(.watch, field(1, request)).messages.first)
     #expect(response.integers == [2: .max, 3: 1, 4: 1])
@@ -62,7 +63,8 @@ import Testing
   @Test(arguments: [true, false], [true, false])
   func canceledLockLeavesQueueUnlessRetryHoldsLock(didJoin: Bool, isRetried: Bool) {
     var client = GRPCClient()
-    let (first, second) = (field(2, integer: 1), field(2, integer: 2))
+    let first = field(2, integer: 1)
+    let second = field(2, integer: 2)
     for lease in [first, second] {
       #expect(client.call(.grantLease, field(1, integer: 60) + lease).status == "0")
     }

@@ -32,7 +32,8 @@ import Testing
     // The codec consumes a partial frame instead of leaving it in the server's input buffer.
     var codec = client.server.codec
     var context = CodecContext(now: client.server.now, clusterTime: .zero, random: .init(seed: 1))
-    var (outbox, output) = (Outbox(), CodecOutput())
+    var outbox = Outbox()
+    var output = CodecOutput()
     let start = Array(frame.prefix(9000))
     #expect(codec.parse(start.span, context: &context, outbox: &outbox, into: &output) == 9000)
     client.send(start)
@@ -45,7 +46,8 @@ import Testing
     var codec = client.server.codec
     var context = CodecContext(now: client.server.now, clusterTime: .zero, random: .init(seed: 1))
     context.node.service = .unavailable(.notMember, since: context.now, isDiskFull: false)
-    var (outbox, output) = (Outbox(), CodecOutput())
+    var outbox = Outbox()
+    var output = CodecOutput()
     let request = HTTP2Client.frame(1, flags: 5, stream: 1, [0x83])
     _ = codec.parse(request.span, context: &context, outbox: &outbox, into: &output)
     let goAway = HTTP2Client.frame(7, [UInt8](repeating: 0, count: 8))
@@ -80,7 +82,9 @@ import Testing
       frames += HTTP2Client.frame(1, flags: 5, stream: 2 * index + 1, [0x83, 0xBE, 0xBF])
     }
     var context = CodecContext(now: client.server.now, clusterTime: .zero, random: .init(seed: 1))
-    var (codec, outbox, output) = (client.server.codec, Outbox(), CodecOutput())
+    var codec = client.server.codec
+    var outbox = Outbox()
+    var output = CodecOutput()
     var callCount = 0
     while !frames.isEmpty, callCount < 100 {
       context.budget = WorkBudget(limit: 1 << 18)

@@ -157,7 +157,8 @@ import Testing
   /// Reads all pending output, and returns the number of events in each of its HTTP chunks.
   private mutating func eventCountsByChunk() throws -> [Int] {
     let bytes = (0..<20).flatMap { _ in server.wait(.milliseconds(1)).utf8 }
-    var (rest, counts) = (bytes[...], [Int]())
+    var rest = bytes[...]
+    var counts = [Int]()
     while let lineEnd = rest.firstIndex(of: 10) {
       let size = String(decoding: rest[..<(lineEnd - 1)], as: UTF8.self)
       let end = lineEnd + 1 + (try #require(Int(size, radix: 16)))

@@ -14,7 +14,8 @@ import Testing
     var status = ClusterStatus.example.nodes[0]
     status.members[1].link.failureCount = 3
     status.members[1].link.roundTrips.add(2_000_000)
-    (status[.quotaUsedBytes], status[.quotaBytes]) = (10_000, 20_000)
+    status[.quotaUsedBytes] = 10_000
+    status[.quotaBytes] = 20_000
     server.cluster = ClusterStatus(responder: status.node, nodes: [status])
     for body in [#"{"key":"aw=="}"#, #"{"key":"aw=="}"#, "{}"] {
       _ = server.sendRequest("POST /v3/kv/put", body: body)

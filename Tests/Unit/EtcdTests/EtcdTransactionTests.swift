@@ -13,7 +13,9 @@ import Testing
 
   init() {
     var limits = StateLimits()
-    (limits.pageKeys, limits.scanKeys, limits.replyBytes) = (8, 8, 30_000)
+    limits.pageKeys = 8
+    limits.scanKeys = 8
+    limits.replyBytes = 30_000
     client.server.state = ReplicatedState(limits: limits)
     client.logInAsUser()
   }
@@ -46,7 +48,8 @@ import Testing
 
   @Test(arguments: [7, 8, 9, 100]) mutating func rangesSeeStateAtTheirStep(count: Int) throws {
     let keys = fill(count)
-    let (newest, first) = (field(5, integer: 2) + field(6, integer: 3), field(3, integer: 1))
+    let newest = field(5, integer: 2) + field(6, integer: 3)
+    let first = field(3, integer: 1)
     let results = try transact(
       get(Self.all + first),
       put("k0"),

@@ -20,7 +20,8 @@ struct GRPCClient {
     var status: String? { trailers.first }
 
     var messages: [ProtobufMessage] {
-      var (messages, offset): ([ProtobufMessage], Int) = ([], 0)
+      var messages: [ProtobufMessage] = []
+      var offset = 0
       while offset + 5 <= data.count {
         let end = offset + 5 + data[(offset + 1)..<(offset + 5)].reduce(0) { $0 << 8 | Int($1) }
         guard end <= data.count else { break }

@@ -259,7 +259,8 @@ import Testing
   @Test func parsesInputSplitAtAnyOffset() {
     var baseline = Client(performsHandshake: false)
     baseline.send(Self.sampleInput)
-    let (events, frames) = (baseline.takeEvents(), baseline.takeFrames())
+    let events = baseline.takeEvents()
+    let frames = baseline.takeFrames()
     #expect(events.count == 5)
     for splitOffset in 1..<Self.sampleInput.count {
       var client = Client(performsHandshake: false)

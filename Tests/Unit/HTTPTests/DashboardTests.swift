@@ -33,7 +33,8 @@ import Testing
     _ list: String,
     _ field: String
   ) throws -> [[String]] {
-    var (pages, suffix): ([[String]], String) = ([], "")
+    var pages: [[String]] = []
+    var suffix: String = ""
     while true {
       let page = try get(path + suffix, Self.asRoot)
       pages.append(Self.texts(page[list], field))

@@ -17,7 +17,9 @@ import Testing
     var context = CodecContext(now: server.now, clusterTime: .zero, random: SplitMix64(seed: 1))
     context.gate.isValid = { _ in false }
     context.gate.connection.rejection = Failure(.notAuthenticated)
-    var (codec, outbox, output) = (HTTPCodec(HTTPConfiguration()), Outbox(), CodecOutput())
+    var codec = HTTPCodec(HTTPConfiguration())
+    var outbox = Outbox()
+    var output = CodecOutput()
     let bytes = Array("\(request) HTTP/1.1\r\nHost: localhost\r\n\r\n".utf8)
     _ = codec.parse(bytes.span, context: &context, outbox: &outbox, into: &output)
     var response = ""

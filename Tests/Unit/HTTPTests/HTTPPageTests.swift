@@ -40,7 +40,9 @@ import Testing
   /// Returns the HTTP request that a `curl` command line would send.
   private static func request(_ line: String) -> (head: String, fields: [String], body: String) {
     var arguments = splitArguments(line)[...]
-    var (method, path, body) = ("GET", "", "")
+    var method = "GET"
+    var path = ""
+    var body = ""
     var fields: [String] = []
     while let argument = arguments.popFirst() {
       switch argument {
@@ -48,7 +50,9 @@ import Testing
       case "-X": method = arguments.popFirst() ?? ""
       case "-H": fields.append(arguments.popFirst() ?? "")
       case "--data-binary": body = arguments.popFirst() ?? ""
-      case "-d": (method, body) = ("POST", arguments.popFirst() ?? "")
+      case "-d":
+        method = "POST"
+        body = arguments.popFirst() ?? ""
       default: path = String(argument.drop { $0 != "/" })
       }
     }

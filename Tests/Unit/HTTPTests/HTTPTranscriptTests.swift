@@ -57,7 +57,10 @@ import Testing
         server.failure = code
       }
     case ("drop", _): server.dropsRequests = true
-    case ("recover", _): (server.failure, server.failures, server.dropsRequests) = (nil, [:], false)
+    case ("recover", _):
+      server.failure = nil
+      server.failures = [:]
+      server.dropsRequests = false
     case ("lag", let milliseconds?): server.clusterTimeLag = .milliseconds(milliseconds)
     default: Issue.record("invalid directive: \(line)")
     }

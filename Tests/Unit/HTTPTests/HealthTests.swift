@@ -88,7 +88,8 @@ import Testing
 
   @Test func waitingNodeNamesItselfAndTheFix() {
     var node = NodeStatus()
-    (node.node, node.role) = (NodeID(3), .nonMember)
+    node.node = NodeID(3)
+    node.role = .nonMember
     node[.fault] = UInt64(MemberFault.lostData.rawValue)
     var server = CodecTestServer()
     server.cluster = ClusterStatus(responder: node.node, nodes: [node])

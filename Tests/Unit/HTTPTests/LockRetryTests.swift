@@ -25,7 +25,8 @@ import Testing
 
   @Test(arguments: [false, true], [0, 44])
   mutating func retryAfterLongWaitReturnsSameGrant(isTimed: Bool, delay: Int) {
-    let (request, key) = ("POST /v1/locks/a?ttl=60s&wait=200s", isTimed ? timedKey : Self.key)
+    let request = "POST /v1/locks/a?ttl=60s&wait=200s"
+    let key = isTimed ? timedKey : Self.key
     #expect(code("POST /v1/locks/a?ttl=129s") == "ok")
     #expect(code(request, key) == "no response")
     let response = server.wait(.seconds(131))
@@ -38,7 +39,8 @@ import Testing
 
   @Test(arguments: [false, true])
   mutating func retryDuringLongWaitKeepsQueuePosition(isTimed: Bool) {
-    let (request, key) = ("POST /v1/locks/a?ttl=60s&wait=200s", isTimed ? timedKey : Self.key)
+    let request = "POST /v1/locks/a?ttl=60s&wait=200s"
+    let key = isTimed ? timedKey : Self.key
     #expect(code("POST /v1/locks/a?ttl=100s") == "ok")
     #expect(code(request, key) == "no response")
     server.advanceTime(.seconds(90))
@@ -50,7 +52,8 @@ import Testing
   }
 
   @Test mutating func forgottenUUIDv7NeverAcquiresAgain() {
-    let (request, key) = ("POST /v1/locks/a?wait=200s", timedKey)
+    let request = "POST /v1/locks/a?wait=200s"
+    let key = timedKey
     #expect(code(request, key) == "ok")
     for delay in [61, 0, 50, 200] {
       server.reconnect()

@@ -127,7 +127,8 @@ import Testing
     var server = CodecTestServer()
     var nodes = responding.map { server.cluster.nodes[$0] }
     var sample = NodeSample()
-    (sample.writes, sample.errors) = (1, 1)
+    sample.writes = 1
+    sample.errors = 1
     nodes[0].samples = [sample]
     server.cluster = ClusterStatus(responder: NodeID(1), nodes: nodes)
     #expect(server.sendRequest("GET /v1/" + path).status == "200 OK")

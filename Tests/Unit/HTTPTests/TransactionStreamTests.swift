@@ -14,7 +14,8 @@ import Testing
 
   init() {
     var limits = StateLimits()
-    (limits.pageKeys, limits.replyBytes) = (2, 30_000)
+    limits.pageKeys = 2
+    limits.replyBytes = 30_000
     server.state = ReplicatedState(limits: limits)
     server.enableAuth(rules: ["write k"])
     for index in 1...5 { server.put("k\(index)", value) }

@@ -23,10 +23,12 @@ import Testing
   }
 
   @Test func copyOnNewDiskIsBornAfterItsOriginal() throws {
-    let (old, new) = (SimulatedDisk(), SimulatedDisk())
+    let old = SimulatedDisk()
+    let new = SimulatedDisk()
     try old.tamper(.write("identity", offset: 0, bytes: [1]))
     try new.restore(try old.backUp())
-    let (original, copy) = (try old.identity(of: "identity"), try new.identity(of: "identity"))
+    let original = try old.identity(of: "identity")
+    let copy = try new.identity(of: "identity")
     #expect(copy.birthTime > original.birthTime)
   }
 

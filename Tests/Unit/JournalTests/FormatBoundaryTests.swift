@@ -50,7 +50,8 @@ import Testing
     let disk = try JournalHarness().disk
     let area = try disk.read(FileName.segment(1), at: 0, byteCount: SegmentHeader.areaByteCount)
     let damaged = [0] + area.dropFirst()
-    let (size, end) = (SegmentHeader.byteCount, SegmentHeader.secondCopyOffset)
+    let size = SegmentHeader.byteCount
+    let end = SegmentHeader.secondCopyOffset
     let files = [area[..<size], area[..<(size - 1)], damaged[..<(end + size)], damaged[..<end]]
     let hasHeaders = try files.enumerated().map { number, bytes in
       try disk.perform(.write("\(number)", offset: 0, bytes: Array(bytes)))
@@ -85,7 +86,8 @@ import Testing
     var settings = JournalSettings.tiny
     settings.snapshotChunkByteCount = 100
     let valid = ScriptedJournal.snapshot(Directive("save 1"), settings).0
-    let (header, footer) = (0..<24 + Int(valid.uint32(at: 20)) + 4, valid.count - 24..<valid.count)
+    let header = 0..<24 + Int(valid.uint32(at: 20)) + 4
+    let footer = valid.count - 24..<valid.count
     let limit = UInt32(SnapshotFormat.chunkLimit)
     let cases: [(offset: Int, value: UInt32, resealed: Range<Int>?, expected: String)] = [
       (0, 0, header, "magic"), (8, 2, header, "version"),
@@ -118,7 +120,8 @@ import Testing
 
   @Test func snapshotStreamMatchesFile() {
     let line = Directive("save 1 bytes=262145")
-    let (cluster, source) = (JournalHarness.identity.cluster, ScriptedJournal.Source(line))
+    let cluster = JournalHarness.identity.cluster
+    let source = ScriptedJournal.Source(line)
     var stream = SnapshotStream(ScriptedJournal.header(line), of: cluster, from: source)
     let pieces = (0..<4).map { _ in stream.next() }
     let file = ScriptedJournal.snapshot(line, JournalSettings()).0
@@ -155,7 +158,8 @@ import Testing
   }
 
   @Test func recognizesOnlyCanonicalFileNames() {
-    let (zero, ten) = ("0000000000000000", "000000000000000a")
+    let zero = "0000000000000000"
+    let ten = "000000000000000a"
     let names = ["\(ten).log", "\(ten).snapshot", "last-segment-\(ten)"]
     let parsers: [(String) -> UInt64?] = [
       FileName.segmentNumber, { FileName.snapshotIndex($0)?.rawValue }, FileName.markedSegment,
@@ -191,7 +195,8 @@ import Testing
   }
 
   @Test func derivesLimitsAndIdentitiesFromParts() {
-    let (settings, huge) = (JournalSettings(), JournalSettings(segmentByteCount: 4 << 30))
+    let settings = JournalSettings()
+    let huge = JournalSettings(segmentByteCount: 4 << 30)
     let sizes = [settings.minSegmentByteCount, Int(settings.reuseLimit), Int(huge.reuseLimit)]
     #expect(sizes == [5 << 20, 1024, 64])
     let file = { FileIdentity(inode: $0, birthTime: $1) }

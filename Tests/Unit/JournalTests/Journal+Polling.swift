@@ -20,7 +20,9 @@ struct PollSummary {
     switch event {
     case .persisted(let ticket): durableTicket = ticket
     case .saveFailed(let reason): saveFailure = "\(reason)"
-    case .rejected(let snapshot, let error): (rejectedSnapshot, rejectionReason) = (snapshot, error)
+    case .rejected(let snapshot, let error):
+      rejectedSnapshot = snapshot
+      rejectionReason = error
     case .readEntries(let request, let found): logReads.append((request, found))
     case .readSnapshot(let request, let bytes): snapshotReads.append((request, bytes))
     case .loaded(let snapshot, .success(let sink)): loadResult = (snapshot, sink)
@@ -46,7 +48,8 @@ extension Journal {
 
 extension EntryRead {
   init(_ range: ClosedRange<LogIndex>, byteLimit: Int) {
-    let (first, last) = (range.lowerBound, range.upperBound)
+    let first = range.lowerBound
+    let last = range.upperBound
     self.init(follower: NodeID(5), first: first, last: last, byteLimit: byteLimit)
   }
 }

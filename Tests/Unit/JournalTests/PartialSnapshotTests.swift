@@ -100,7 +100,8 @@ import Testing
     let sender = try Self.makeSender()
     let totalByteCount = try Self.descriptor(sender).byteCount
     let receiver = try Self.makeReceiver(with: 0, of: sender)
-    var (crashCount, installCount) = (0, 0)
+    var crashCount = 0
+    var installCount = 0
     while receiver.journal.newestSnapshot == nil {
       let start = receiver.journal.receivedByteCount
       try Self.send(start..<min(totalByteCount, start + 3700), from: sender, to: receiver.journal)
@@ -140,7 +141,8 @@ import Testing
   }
 
   @Test func newTransferReplacesPartialSnapshot() throws {
-    let (sender, newer) = (try Self.makeSender(50), try Self.makeSender(60))
+    let sender = try Self.makeSender(50)
+    let newer = try Self.makeSender(60)
     let receiver = try Self.makeReceiver(with: 20_000, of: sender)
     try Self.send(0..<10_000, from: newer, to: receiver.journal)
     receiver.runUntilIdle()

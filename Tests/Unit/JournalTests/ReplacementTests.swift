@@ -84,7 +84,8 @@ import Testing
     var random = SplitMix64(seed: 3)
     let harness = try Self.makeHarness()
     let originalFiles = try Self.oldFiles(of: harness.disk)
-    var (untouchedCount, interruptedCount) = (0, 0)
+    var untouchedCount = 0
+    var interruptedCount = 0
     for operation in 0..<100 {
       let disk = harness.disk.copy()
       disk.nextOperationFailure = .failed

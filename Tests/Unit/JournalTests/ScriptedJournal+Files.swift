@@ -8,7 +8,8 @@ import TestSupport
 extension ScriptedJournal {
   /// Runs a directive that damages files or disturbs the disk, or returns `false` for any other.
   func injectFault(_ line: Directive) throws -> Bool {
-    let (files, numbers) = (disk.files, line.numbers.map { Int($0) })
+    let files = disk.files
+    let numbers = line.numbers.map { Int($0) }
     switch line.command {
     case "flip": for offset in numbers { try files.flipBit(8 * offset, of: file(line)) }
     case "zero": try files.corrupt(file(line), numbers[0]..<numbers[0] + numbers[1]) { _ in 0 }
@@ -95,7 +96,8 @@ extension ScriptedJournal {
       of: try JournalInspection(of: disk),
       after: LogIndex(line["after"] ?? 0)
     )
-    var (names, entries) = ([String](), [String]())
+    var names = [String]()
+    var entries = [String]()
     try salvage.run(progress: { names.append($0) }) { entry in
       entries.append("\(entry.index)/\(entry.term)")
       return entry.index.rawValue != line["stop"]

@@ -45,7 +45,8 @@ final class ScriptedJournal {
     do { try run(line) } catch { print("error: \("\(error)".prefix { $0 != ";" })") }
     runJobs()
     let output = disk.trace + status.filter { !oldStatus.contains($0) }
-    (disk.trace, oldStatus) = ([], status)
+    disk.trace = []
+    oldStatus = status
     return isQuiet ? [] : ["> " + text] + output.map { "  " + TracingDisk.shortened($0) }
   }
 
@@ -63,7 +64,10 @@ final class ScriptedJournal {
   }
 
   private func run(_ line: Directive) throws {
-    if line.command == "new" { (disk, oldStatus) = (TracingDisk(), []) }
+    if line.command == "new" {
+      disk = TracingDisk()
+      oldStatus = []
+    }
     if ["new", "open", "close"].contains(line.command) {
       journal = nil
       disk.endProcess()
@@ -90,7 +94,8 @@ final class ScriptedJournal {
     )
     if !applied.isEmpty { print("applied \(applied)") }
     print(recovered)
-    (self.journal, ticket) = (journal, 0)
+    self.journal = journal
+    ticket = 0
     last = recovered.entries.last?.position ?? recovered.base
   }
 
@@ -129,7 +134,8 @@ final class ScriptedJournal {
       let range = Int(line["from"] ?? 0)..<(line["to"].map { Int($0) } ?? bytes.count)
       try journal.receive(Array(bytes[range]), at: UInt64(range.lowerBound), of: snapshot)
     case "send":
-      let (offset, byteCount) = (line["from"] ?? 0, Int(line["count"] ?? 10_000))
+      let offset = line["from"] ?? 0
+      let byteCount = Int(line["count"] ?? 10_000)
       let snapshot = Self.snapshot(line, settings).1
       journal.startReading(SnapshotRead(snapshot, at: offset, byteCount: byteCount))
     case "load": journal.startLoading(into: Sink(line))

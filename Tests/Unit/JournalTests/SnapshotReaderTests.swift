@@ -87,9 +87,11 @@ import Testing
   }
 
   @Test func rejectsIntactPartsInWrongPlace() {
-    let (intact, first) = (File(), Self.start..<Self.start + 108)
+    let intact = File()
+    let first = Self.start..<Self.start + 108
     let second = first.upperBound..<first.upperBound + 108
-    var (swapped, shortened) = (intact, intact)
+    var swapped = intact
+    var shortened = intact
     swapped.bytes.replaceSubrange(first, with: intact.bytes[second])
     swapped.bytes.replaceSubrange(second, with: intact.bytes[first])
     shortened.bytes.removeSubrange(second.upperBound..<intact.bytes.count - 28)
@@ -104,7 +106,9 @@ import Testing
   @Test func salvagesChunksAroundDamage() throws {
     let size = SnapshotFormat.chunkLimit
     let intact = File(contentByteCount: 2 * size + 50, chunkByteCount: size)
-    let (start, stride, end) = (Self.start, size + 8, intact.bytes.count)
+    let start = Self.start
+    let stride = size + 8
+    let end = intact.bytes.count
     let cases: [(damage: Range<Int>, hasHeader: Bool, chunks: [Int])] = [
       (0..<start, false, [0, 1, 2]), (0..<512, false, [1, 2]),
       (start..<start + 4, true, [0, 1, 2]),

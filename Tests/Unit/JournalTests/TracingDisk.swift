@@ -39,7 +39,11 @@ final class TracingDisk: Disk {
     return true
   }
 
-  func endProcess() { (jobs, completions, heldJobs) = ([], [], []) }
+  func endProcess() {
+    jobs = []
+    completions = []
+    heldJobs = []
+  }
 
   func submit(_ work: any DiskWork, id: UInt64) {
     let name = "\(type(of: work))"
@@ -100,7 +104,10 @@ final class TracingDisk: Disk {
 
   private func injectFault(_ description: String) throws(DiskError) {
     guard let fault, Self.shortened(description).hasPrefix(fault.prefix) else { return }
-    guard faultDelay == 0 else { return faultDelay -= 1 }
+    guard faultDelay == 0 else {
+      faultDelay -= 1
+      return
+    }
     self.fault = nil
     trace.append("FAILS")
     throw DiskError(operation: "do", file: description, reason: fault.reason, code: fault.code)

@@ -13,7 +13,8 @@ import Testing
 
   @Test func wholeFileWriteFollowsNoPlantedLink() throws {
     try Self.withDirectory { directory in
-      let (path, victim) = (directory.path + "/file", directory.path + "/victim")
+      let path = directory.path + "/file"
+      let victim = directory.path + "/victim"
       for link in [path, "\(path).\(getpid())"] {
         try FileManager.default.createSymbolicLink(atPath: link, withDestinationPath: victim)
       }

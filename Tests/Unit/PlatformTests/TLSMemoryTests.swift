@@ -31,7 +31,8 @@ private struct SessionMeter {
     let meter = HeapMeter()
     let servers = try (0..<8).map { _ in try makeServer() }
     for _ in 0..<2 {
-      let (growth, charge) = (meter.growth, servers.reduce(0) { $0 + $1.session.heldByteCount })
+      let growth = meter.growth
+      let charge = servers.reduce(0) { $0 + $1.session.heldByteCount }
       #expect(growth <= 2 * charge + 32 << 10, "\(name): took \(growth), charged \(charge)")
       for server in servers { server.session.releaseLargeBuffers() }
     }
@@ -101,7 +102,8 @@ private struct SessionMeter {
         try check("record, key update \(updatesKey), \(stop)") { server in
           let client = try TLSSession.client(dialing)
           _ = try client.connect(to: server)
-          var (request, response) = ([UInt8](), [UInt8]())
+          var request = [UInt8]()
+          var response = [UInt8]()
           try server.encrypt(data, from: 0, count: data.count, into: &response)
           if updatesKey { _ = updateKey(client.session, 1) }
           try client.encrypt(data, from: 0, count: data.count, into: &request)

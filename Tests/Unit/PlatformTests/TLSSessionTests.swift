@@ -66,7 +66,10 @@ struct TLSSessionTests {
         client.drainOutput(into: &toServer)
         server.drainOutput(into: &toClient)
         if toServer.isEmpty, toClient.isEmpty { return }
-        defer { (toServer, toClient) = ([], []) }
+        defer {
+          toServer = []
+          toClient = []
+        }
         for chunk in Self.split(toServer, chunkSize, firstChunkSize) where serverFailure == nil {
           let (plaintext, failure) = deliver(chunk, to: server)
           serverPlaintext += plaintext
@@ -148,7 +151,8 @@ struct TLSSessionTests {
     pair.client.offerProtocol(Array("unknown".utf8))
     try pair.pump()
     pair.server.releaseLargeBuffers()
-    var (record, sizes) = ([UInt8](), [pair.server.heldByteCount >> 10])
+    var record = [UInt8]()
+    var sizes = [pair.server.heldByteCount >> 10]
     try pair.client.encrypt([UInt8](repeating: 1, count: 5000), from: 0, count: 5000, into: &record)
     for part in [record[..<5], record[5...]] {
       var buffer = [UInt8](repeating: 0, count: TLSSession.headroom) + part
@@ -180,9 +184,8 @@ struct TLSSessionTests {
   }
 
   @Test func handshakeExposesPeerIdentity() throws {
-    let (authority, peerCA) = (
-      try TestCertificateAuthority(), try TestCertificateAuthority(named: "members")
-    )
+    let authority = try TestCertificateAuthority()
+    let peerCA = try TestCertificateAuthority(named: "members")
     let node = try peerCA.issueCertificate(
       "node 1",
       hosts: ["IP:127.0.0.1", "DNS:KV.example.org", "IP:::1", "DNS:10.0.0.9"]
@@ -236,9 +239,8 @@ struct TLSSessionTests {
 
   // Invariants: I12.
   @Test func clientVerifiesServerCertificate() throws {
-    let (authority, otherCA) = (
-      try TestCertificateAuthority(), try TestCertificateAuthority(named: "stranger")
-    )
+    let authority = try TestCertificateAuthority()
+    let otherCA = try TestCertificateAuthority(named: "stranger")
     let node = try authority.issueCertificate("node", hosts: ["IP:10.0.4.12", "DNS:*.example.org"])
     let server = try Self.context(Self.optionalClientAuth, trusting: authority, presenting: node)
     let client = try Self.context(.dialing, trusting: authority, presenting: nil)
@@ -266,9 +268,8 @@ struct TLSSessionTests {
 
   // Invariants: I13.
   @Test func serverVerifiesClientCertificate() throws {
-    let (authority, otherCA) = (
-      try TestCertificateAuthority(), try TestCertificateAuthority(named: "stranger")
-    )
+    let authority = try TestCertificateAuthority()
+    let otherCA = try TestCertificateAuthority(named: "stranger")
     let node = try authority.issueCertificate("node")
     let server = try Self.context(
       .accepting,
@@ -299,9 +300,8 @@ struct TLSSessionTests {
 
   /// Regression test: one rejected certificate caused later reads on healthy connections to fail.
   @Test func failedHandshakeDoesNotAffectOtherSessions() throws {
-    let (authority, otherCA) = (
-      try TestCertificateAuthority(), try TestCertificateAuthority(named: "stranger")
-    )
+    let authority = try TestCertificateAuthority()
+    let otherCA = try TestCertificateAuthority(named: "stranger")
     let node = try authority.issueCertificate("node")
     let server = try Self.context(Self.optionalClientAuth, trusting: authority, presenting: node)
     var healthy = try SessionPair(
@@ -344,9 +344,8 @@ struct TLSSessionTests {
 
   @Test func reportsInvalidCertificateAndKeyFiles() throws {
     let authority = try TestCertificateAuthority()
-    let (identityA, identityB) = (
-      try authority.issueCertificate("one"), try authority.issueCertificate("other")
-    )
+    let identityA = try authority.issueCertificate("one")
+    let identityB = try authority.issueCertificate("other")
     func loadError(
       _ certificate: String,
       _ key: String,

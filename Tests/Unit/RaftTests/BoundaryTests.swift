@@ -58,7 +58,8 @@ import Testing
   }
 
   @Test func decodesOnlyValidMessages() {
-    let (entry, safe) = ({ Self.entry($0, $1) }, Self.maxSafe)
+    let entry = { Self.entry($0, $1) }
+    let safe = Self.maxSafe
     let members = { Self.entry(1, 1, kind: .membership, payload: $0) }
     let cases: [(Message.Body, String?)] = [
       (Self.vote(0, 0), nil), (Self.vote(safe, safe), nil),
@@ -202,7 +203,8 @@ import Testing
       "node", "node log=1", "node log=2", "node log=1,1", "node snapshot=1/1",
       "node snapshot=1/1 time=5",
     ].map { node($0).log }
-    let (append, vote) = ("from 2 append term=1 terms=1", "from 2 vote term=1")
+    let append = "from 2 append term=1 terms=1"
+    let vote = "from 2 vote term=1"
     let trackers = [
       "node", "node log=1", vote, append, "node term=1;\(append)",
       "node term=1;\(append);\(append)",

@@ -28,7 +28,8 @@ import Testing
   private var highestTerm: Term { cluster.nodes.compactMap { $0.core?.term }.max() ?? Term(0) }
 
   private mutating func hint(_ nodes: [NodeID]) {
-    let (leader, now) = (leader, cluster.now)
+    let leader = leader
+    let now = cluster.now
     for node in nodes {
       cluster.withNode(node) { core, _ in core.suspectFailure(of: leader, now: now) }
     }
@@ -64,7 +65,9 @@ import Testing
   @Test(arguments: [true, false])
   mutating func hintAbortsTransferOnlyIfItNamesTarget(namesTarget: Bool) throws {
     try start()
-    let (target, suspect, now) = (followers[0], followers[namesTarget ? 0 : 1], cluster.now)
+    let target = followers[0]
+    let suspect = followers[namesTarget ? 0 : 1]
+    let now = cluster.now
     cluster.crash(target)
     cluster.withNode(leader) { core, effects in
       try? core.transferLeadership(to: target, now: now, into: &effects)
@@ -111,7 +114,8 @@ import Testing
   @Test(arguments: [3, 5, 7])
   mutating func minorityWithHintsDoesNotDeposeLeader(nodeCount: Int) throws {
     try start(priorities: Array(repeating: 1, count: nodeCount))
-    let (leader, minority) = (leader, Array(followers.prefix(nodeCount / 2)))
+    let leader = leader
+    let minority = Array(followers.prefix(nodeCount / 2))
     hint(minority)
     cluster.run(for: .seconds(3)) { $0.sender == leader && minority.contains($0.recipient) }
     #expect(cluster.leaders == [leader] && highestTerm == term)
@@ -119,7 +123,8 @@ import Testing
 
   @Test mutating func ignoresHintAboutFollower() throws {
     try start()
-    let (other, now) = (followers[1], cluster.now)
+    let other = followers[1]
+    let now = cluster.now
     let suspectsLeader = cluster.withNode(followers[0]) { core, _ in
       core.suspectFailure(of: other, now: now)
       return core.suspectsLeader

@@ -15,7 +15,8 @@ import Testing
   /// A report with all of its optional fields.
   private static let report = {
     var report = PeerReport(minRepairIndex: LogIndex(9), isBacklogged: true, featureLevel: 3)
-    (report.leadershipPenalty, report.attachment) = (2, 5)
+    report.leadershipPenalty = 2
+    report.attachment = 5
     return report
   }()
 

@@ -66,7 +66,8 @@ import Testing
       node.step(message, from: NodeID(1), now: now, into: &effects)
       return effects
     }
-    let (older, newer) = (snapshot(at: 5), snapshot(at: 6))
+    let older = snapshot(at: 5)
+    let newer = snapshot(at: 6)
     #expect(receive(newer).snapshotToCheck == newer)
     let lateEffects = receive(older)
     #expect(lateEffects.snapshotChunks.isEmpty)

@@ -93,7 +93,8 @@ struct RandomSchedule {
 
   private mutating func trimLog() {
     let node = randomNode()
-    let (now, retainedBytes) = (cluster.now, Int(random.below(200)))
+    let now = cluster.now
+    let retainedBytes = Int(random.below(200))
     cluster.withNode(node) { core, _ in
       core.trimLog(keeping: retainedBytes, through: core.commitIndex, now: now)
     }

@@ -15,7 +15,8 @@ extension ScriptedNode {
 
   private func body(of line: Directive) -> Message.Body {
     let number = line.numbers.dropFirst().first
-    let (last, commit) = (line.position("last") ?? core.lastPosition, LogIndex(line["commit"] ?? 0))
+    let last = line.position("last") ?? core.lastPosition
+    let commit = LogIndex(line["commit"] ?? 0)
     let ticket = ReadTicket(bootID: line["boot"] ?? bootID, sequence: number ?? 1)
     switch line.words[2] {
     case "pre-vote":
@@ -31,7 +32,8 @@ extension ScriptedNode {
       return .append(AppendRequest(previous: previous, commit: commit, entries: entries))
     case "heartbeat":
       let attachment = line["attachment"] ?? 0
-      let (round, time) = (line["round"] ?? 0, Self.time(line))
+      let round = line["round"] ?? 0
+      let time = Self.time(line)
       var heartbeat = Heartbeat(commit: commit, round: round, time: time, attachment: attachment)
       heartbeat.lostThrough = line.position("lost")
       return .heartbeat(heartbeat)
@@ -92,7 +94,8 @@ extension ScriptedNode {
   ///
   /// With the option `members`, the last entry is instead a membership of those voters.
   static func entries(_ line: Directive, _ name: String, after index: UInt64) -> [LogEntry] {
-    let (terms, voters) = (line.list(name), line.list("members").map { NodeID($0) })
+    let terms = line.list(name)
+    let voters = line.list("members").map { NodeID($0) }
     return terms.enumerated().map { offset, term in
       let isMembership = !voters.isEmpty && offset == terms.count - 1
       return LogEntry(

@@ -60,7 +60,8 @@ extension ScriptedNode {
 
   /// Returns the result of a query, which takes its arguments from the options of `line`.
   mutating func query(_ name: String, _ line: Directive) -> String {
-    let (index, ids) = (LogIndex(line["index"] ?? 0), core.membership.members.map(\.id))
+    let index = LogIndex(line["index"] ?? 0)
+    let ids = core.membership.members.map(\.id)
     switch name {
     case "status": return status.joined(separator: "; ")
     case "time": return format(core.clusterTime(now: now))

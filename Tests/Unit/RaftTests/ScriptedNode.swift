@@ -44,7 +44,8 @@ struct ScriptedNode {
   private var snapshotReads: [SnapshotRead] = []
 
   init(_ line: Directive) {
-    let (voterCount, priorities) = (line["voters"] ?? 3, line.list("priorities"))
+    let voterCount = line["voters"] ?? 3
+    let priorities = line.list("priorities")
     let members = (0..<voterCount + (line["learners"] ?? 0)).map { index in
       Member(
         NodeID(index + 1),
@@ -147,7 +148,8 @@ struct ScriptedNode {
   // MARK: Inputs
 
   private mutating func run(_ line: Directive) throws {
-    let (number, node) = (line.numbers.first ?? 0, NodeID(line.numbers.first ?? 0))
+    let number = line.numbers.first ?? 0
+    let node = NodeID(line.numbers.first ?? 0)
     switch line.command {
     case "wait", "tick":
       now = now.advanced(by: .milliseconds(number))
@@ -180,7 +182,8 @@ struct ScriptedNode {
       core.bootstrap(from: snapshot(line), now: now, into: &effects)
     case "bootstrap": core.bootstrap(Membership(bootstrap: members(line)), now: now, into: &effects)
     case "change":
-      let (members, version) = (members(line), core.membership.version)
+      let members = members(line)
+      let version = core.membership.version
       try core.changeMembership(to: members, ifVersion: version, now: now, into: &effects)
     case "replace":
       let incarnation = Incarnation(line["incarnation"] ?? 1)

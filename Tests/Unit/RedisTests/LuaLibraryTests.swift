@@ -123,7 +123,8 @@ import Testing
   }
 
   @Test mutating func headerDeclaresWhetherScriptWrites() {
-    let (reader, write) = ("#!lua flags=no-writes,allow-stale\n", "return redis.call('incr', 'n')")
+    let reader = "#!lua flags=no-writes,allow-stale\n"
+    let write = "return redis.call('incr', 'n')"
     #expect(client.call("EVAL", "#!lua\n" + write, "0") == ":1")
     #expect(client.call("EVAL", reader + write, "0").contains("not allowed from read-only"))
     #expect(client.call("EVAL_RO", reader + "return redis.call('get', 'n')", "0") == "$1 1")

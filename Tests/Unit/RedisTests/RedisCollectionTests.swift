@@ -38,7 +38,9 @@ import Testing
   }
 
   @Test(arguments: types) mutating func keepsTypeAndTTLUntilEmpty(type: [String]) {
-    let (name, add, remove) = (type[0], type[1], type[2])
+    let name = type[0]
+    let add = type[1]
+    let remove = type[2]
     _ = client.send("\(add)\nEXPIRE k 100\n\(add.replacing(" a", with: " b"))")
     client.expectTranscript(
       """

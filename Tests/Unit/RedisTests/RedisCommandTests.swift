@@ -87,7 +87,9 @@ import Testing
 
   @Test mutating func scanReturnsEveryKeyExactlyOnce() {
     for index in 0..<1500 { _ = client.send("SET key:\(index) x") }
-    var (cursor, seenKeys, pageCount) = ("0", Set<String>(), 0)
+    var cursor = "0"
+    var seenKeys = Set<String>()
+    var pageCount = 0
     repeat {
       let reply = client.send("SCAN \(cursor) MATCH key:* COUNT 10").split(separator: " ")
       cursor = String(reply[2])

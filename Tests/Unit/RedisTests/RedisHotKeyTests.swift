@@ -170,7 +170,8 @@ import Testing
   }
 
   @Test mutating func batchThatKeepsLosingDoesNotBlockKeysThatItReads() {
-    let (loser, writer) = (cluster.connect(to: 1), cluster.connect())
+    let loser = cluster.connect(to: 1)
+    let writer = cluster.connect()
     let script = "return redis.call('set', KEYS[1], redis.call('exists', KEYS[1], KEYS[2]))"
     cluster.send("EVAL \"\(script)\" 2 busy limit", on: loser)
     for tick in 0..<500 {
@@ -183,7 +184,8 @@ import Testing
   }
 
   @Test mutating func slowScriptLetsItsReservationExpire() {
-    let (slow, writer) = (cluster.connect(to: 2), cluster.connect())
+    let slow = cluster.connect(to: 2)
+    let writer = cluster.connect()
     // The script loses conflicts until its worker has a reservation, and then never ends.
     let script = """
       redis.call('incr', KEYS[2]) if redis.call('get', KEYS[1]) ~= 'stop' then return end \

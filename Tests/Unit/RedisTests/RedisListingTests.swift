@@ -58,9 +58,12 @@ import Testing
   )
   mutating func racingTransactionsAreSerializable(first: String, second: String) {
     _ = run("SET k1 1\nHSET h f 1")
-    let (slow, fast) = (cluster.connect(to: 2), cluster.connect())
-    let (first, second) = ("MULTI\n\(first)\nEXEC", "MULTI\nGET x\n\(second)\nEXEC")
-    var (forward, backward) = (self, self)
+    let slow = cluster.connect(to: 2)
+    let fast = cluster.connect()
+    let first = "MULTI\n\(first)\nEXEC"
+    let second = "MULTI\nGET x\n\(second)\nEXEC"
+    var forward = self
+    var backward = self
     let serial = [
       [forward.run(first), forward.run(second), forward.run("KEYS *")],
       [backward.run(second), backward.run(first)].reversed() + [backward.run("KEYS *")],
@@ -110,7 +113,8 @@ import Testing
     ]
   )
   mutating func losingListingDoesNotHoldUpOthers(script: String, command: String) {
-    let (lister, writers) = (cluster.connect(), (0..<4).map { _ in cluster.connect() })
+    let lister = cluster.connect()
+    let writers = (0..<4).map { _ in cluster.connect() }
     var lateCount = 0
     for tick in 0..<200 {
       if tick == 30 { cluster.send("EVAL \"\(script)\" 1 h\nSET y 1", on: lister) }

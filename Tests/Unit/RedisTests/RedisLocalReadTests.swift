@@ -41,7 +41,8 @@ import Testing
       _ = current.send(missed)
       var stale = current
       stale.server.staleState = state
-      let (reply, expected) = (stale.send(command), current.send(command))
+      let reply = stale.send(command)
+      let expected = current.send(command)
       #expect(reply == expected && !reply.isEmpty, "\(command)")
     }
   }

@@ -66,7 +66,8 @@ import Testing
     #expect(send("SENTINEL MASTERS", hasQuorum: false) == "*0")
     #expect(send("SENTINEL CKQUORUM roost", hasQuorum: false).hasPrefix("-NOQUORUM"))
     for subcommand in ["MASTER", "GET-MASTER-ADDR-BY-NAME"] {
-      (driver.codec, driver.output.shouldClose) = (RedisCodec(), false)
+      driver.codec = RedisCodec()
+      driver.output.shouldClose = false
       #expect(send("PING\r\nSENTINEL \(subcommand) roost\r\nPING", hasQuorum: false) == "+PONG")
       #expect(driver.output.shouldClose)
     }

@@ -136,7 +136,8 @@ import Testing
   }
 
   @Test mutating func suspendedScriptKeepsScriptsThatOthersCached() {
-    let (client, other) = (startSum(), cluster.connect(to: 1))
+    let client = startSum()
+    let other = cluster.connect(to: 1)
     cluster.send("EVAL 'return 1' 0", on: other)
     #expect(cluster.replies(of: [client, other]) == [":20", ":1"])
     cluster.send("EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0", on: other)
@@ -145,7 +146,8 @@ import Testing
 
   @Test mutating func slowScriptIsNotStarvedByWritersOfItsKey() {
     put(1, at: 1...20)
-    let (slow, writers) = (cluster.connect(to: 2), [cluster.connect(), cluster.connect(to: 1)])
+    let slow = cluster.connect(to: 2)
+    let writers = [cluster.connect(), cluster.connect(to: 1)]
     cluster.send("EVAL \"redis.call('incr', KEYS[1]) \(Self.sum)\" 1 lock 20", on: slow)
     for _ in 0..<2000 where cluster.isBusy(slow) {
       for writer in writers where !cluster.isBusy(writer) {
@@ -164,7 +166,8 @@ import Testing
   }
 
   @Test mutating func endlessReadsTimeOutWithoutDelayingOtherClients() {
-    let (endless, other) = (cluster.connect(to: 2), cluster.connect(to: 2))
+    let endless = cluster.connect(to: 2)
+    let other = cluster.connect(to: 2)
     let script = "redis.call('set', 'a', 1) \(Self.mostWork) \(Self.sum)"
     cluster.send("EVAL \"\(script)\" 0 1e9\nGET a", on: endless)
     cluster.send("INCR b", on: other)

@@ -111,7 +111,8 @@ struct RedisTestCluster {
     let index = state.appliedIndex.rawValue + 1
     let expiry = ClusterTime(nanoseconds + 1_000_000_000)
     let request = Request(.oneShot(OneShotID(high: 9, low: index), expiry: expiry), command)
-    var (payload, applied) = ([UInt8](), AppliedOutput())
+    var payload = [UInt8]()
+    var applied = AppliedOutput()
     let bytes = request.encoded()
     RequestBatch.append(bytes.span, of: credential, to: &payload)
     state.apply(payload, at: LogIndex(index), time: ClusterTime(nanoseconds), into: &applied)
@@ -182,15 +183,18 @@ struct RedisTestCluster {
     _ body: (inout any ConnectionCodec, inout CodecContext, inout Outbox, inout CodecOutput) -> Void
   ) {
     let node = connections[index].node
-    var (codec, outbox) = (connections[index].codec, connections[index].outbox)
-    var (context, output) = (contexts[node], CodecOutput())
+    var codec = connections[index].codec
+    var outbox = connections[index].outbox
+    var context = contexts[node]
+    var output = CodecOutput()
     context.now = Instant(nanoseconds: nanoseconds)
     context.node.revision = state.revision
     context.address = UInt64(index)
     context.budget = WorkBudget(limit: 1 << 19)
     context.gate.connection.credential = connections[index].credential
     body(&codec, &context, &outbox, &output)
-    (connections[index].codec, connections[index].outbox) = (codec, outbox)
+    connections[index].codec = codec
+    connections[index].outbox = outbox
     contexts[node] = context
     for request in output.requests {
       let body = Array(output.requestBodies[request.body])

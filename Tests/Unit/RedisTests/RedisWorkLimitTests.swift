@@ -235,7 +235,8 @@ import Testing
 
   /// Reads until the codec is idle, checking that the outbox stays small and that no timer is set.
   private func readAll(_ driver: inout RedisCodecDriver) -> (byteCount: Int, eventByteCount: Int) {
-    var (byteCount, eventByteCount) = (0, 0)
+    var byteCount = 0
+    var eventByteCount = 0
     repeat {
       driver.resume()
       #expect(driver.outbox.pendingByteCount < 2 * Outbox.highWaterMark)

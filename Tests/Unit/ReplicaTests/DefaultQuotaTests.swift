@@ -41,7 +41,8 @@ import Testing
     cluster.run(for: .seconds(1))
     #expect(cluster.quotas == [[6000, 3]])
     var usage = DiskUsage()
-    (usage.totalByteCount, usage.availableByteCount) = (20_000, 20_000)
+    usage.totalByteCount = 20_000
+    usage.availableByteCount = 20_000
     cluster.replicas[0].handle(.diskSpace(usage), now: cluster.now)
     cluster.run(for: .seconds(1))
     #expect(cluster.quotas == [[5000, 1]])
@@ -100,7 +101,8 @@ import Testing
 
   @Test func leaderChangeProposesNothingForQuota() throws {
     var cluster = Self.makeCluster([9000, 3000, 3000])
-    let (leader, quotas) = (try cluster.elect(), cluster.quotas)
+    let leader = try cluster.elect()
+    let quotas = cluster.quotas
     let lastIndex = cluster.replicas[leader].consensus.lastIndex.rawValue
     _ = cluster.replicas[leader].transferLeadership(now: cluster.now)
     cluster.run(for: .seconds(2))
@@ -130,7 +132,8 @@ import Testing
   @Test func rejectsGrowthWhileReachableVoterIsOutOfMemory() throws {
     var cluster = ReplicaCluster()
     let leader = try cluster.elect()
-    let (exhausted, other) = ((leader + 1) % 3, (leader + 2) % 3)
+    let exhausted = (leader + 1) % 3
+    let other = (leader + 2) % 3
     cluster.replicas[exhausted].memoryPressure = .exhausted
     cluster.run(for: .milliseconds(200))
     let put = cluster.request(ReplicaCluster.put("a", "1", requestID: 1), at: other, 1)
@@ -177,7 +180,8 @@ import Testing
 
   @Test func idleClusterExpiresHistoryAndReturnsItsMemory() throws {
     var limits = StateLimits()
-    (limits.historyAge, limits.historyRevisions) = (4_000_000_000, 1)
+    limits.historyAge = 4_000_000_000
+    limits.historyRevisions = 1
     var cluster = ReplicaCluster(1, states: [0: ReplicatedState(limits: limits)])
     cluster.replicas[0].defragmenter.minUnusedByteCount = 0
     _ = try cluster.elect()
@@ -200,7 +204,8 @@ import Testing
   @Test func keepsOldEntriesInMemoryOnlyWhileFollowerLacksThem() throws {
     var cluster = ReplicaCluster(3)
     let leader = try cluster.elect()
-    let (lagging, follower) = ((leader + 1) % 3, (leader + 2) % 3)
+    let lagging = (leader + 1) % 3
+    let follower = (leader + 2) % 3
     cluster.isolated = [lagging]
     let first = LogIndex(cluster.replicas[leader].consensus.lastIndex.rawValue + 1)
     for _ in 0..<4 { cluster.write("a", byteCount: 1 << 20, at: leader) }

@@ -15,7 +15,8 @@ import Testing
     let leader = try cluster.elect()
     followers = (0..<3).filter { $0 != leader }
     cluster.isolated = [leader]
-    let (id, now) = (cluster.replicas[leader].id, cluster.now)
+    let id = cluster.replicas[leader].id
+    let now = cluster.now
     for index in followers { cluster.replicas[index].suspectFailure(of: id, now: now) }
   }
 

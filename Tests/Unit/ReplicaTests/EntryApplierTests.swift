@@ -18,7 +18,8 @@ import TestSupport
       let request = Request(.oneShot(id, expiry: ClusterTime(100)), .operation(operation))
       RequestBatch.append(request, to: &payload)
     }
-    let (term, time) = (Term(1), ClusterTime(index))
+    let term = Term(1)
+    let time = ClusterTime(index)
     return LogEntry(
       term: term,
       index: LogIndex(index),
@@ -52,7 +53,8 @@ import TestSupport
       1,
       Self.puts(600) + [deleteAll] + Self.puts(300) + [deleteAll, deleteAll]
     )
-    var (reference, expected) = (state, AppliedOutput())
+    var reference = state
+    var expected = AppliedOutput()
     reference.apply(entry.requests, at: entry.index, time: entry.time, into: &expected)
     let initialHash = state.stateHash
     var replies: [UInt8] = []

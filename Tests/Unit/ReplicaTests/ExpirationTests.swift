@@ -17,7 +17,8 @@ import Testing
   @Test func tokenExpiresOnEveryMemberOfIdleCluster() throws {
     var cluster = ReplicaCluster()
     let leader = try cluster.elect()
-    let (user, token) = (Array("app".utf8), Credential(token: "app's token"))
+    let user = Array("app".utf8)
+    let token = Credential(token: "app's token")
     // The TTL outlasts the cached replies, whose expiration also takes an entry.
     let changes: [UserChange] = [
       .set(user, []), .addToken(user: user, label: [49], ttl: 12_000, token),
@@ -54,7 +55,8 @@ import Testing
     let leader = try cluster.elect()
     #expect(cluster.perform(Self.puts(0..<200, ttl: 1000), at: leader)?.code == nil)
     var state = cluster.replicas[leader].state
-    var (output, budget) = (AppliedOutput(), WorkBudget.unlimited)
+    var output = AppliedOutput()
+    var budget = WorkBudget.unlimited
     let time = ClusterTime(state.time.rawValue + 2_000_000_000)
     let index = LogIndex(state.appliedIndex.rawValue + 1)
     var entry = state.begin([], at: index, time: time, into: &output)

@@ -90,7 +90,8 @@ import TestSupport
     )
     let request = AppendRequest(previous: consensus.lastPosition, commit: .zero, entries: [entry])
     let message = Message(term: consensus.term, incarnation: .zero, body: .append(request))
-    let (sender, now) = (cluster.replicas[leader].id, cluster.now)
+    let sender = cluster.replicas[leader].id
+    let now = cluster.now
     cluster.replicas[follower].receive(message, from: sender, now: now)
     #expect(cluster.replicas[follower].consensus.lastIndex == consensus.lastIndex)
   }
@@ -222,7 +223,8 @@ extension ReplicaCluster {
     at index: Int,
     _ id: UInt64
   ) -> Reply? {
-    let (ticket, bytes) = (ticket(at: index, id), request.encoded())
+    let ticket = ticket(at: index, id)
+    let bytes = request.encoded()
     replicas[index].handleAdminRequest(bytes.span, from: ticket, now: now, into: &effects[index])
     run(for: .seconds(2))
     return replies[ticket]

@@ -104,7 +104,8 @@ import Testing
   }
 
   @Test mutating func decodesCommandsOnlyForPermittedCallers() {
-    let (admin, user) = (Credential(token: "admin"), Credential(token: "user"))
+    let admin = Credential(token: "admin")
+    let user = Credential(token: "user")
     _ = submit(.user(.setAuthEnabled(true, initialAdmin: admin)), id: 1)
     _ = submit(.user(.set([117], [.read([])])), id: 2, as: admin)
     _ = submit(.user(.addToken(user: [117], label: [116], ttl: 0, user)), id: 3, as: admin)

@@ -12,8 +12,12 @@ import Testing
     let member = NodeID(UInt64((leader + 1) % 3 + 1))
     func submit(_ update: MemberUpdate, _ correlationID: UInt64) -> ClientTicket {
       let ticket = cluster.ticket(at: leader, correlationID)
-      var (replica, effects) = (cluster.replicas[leader], cluster.effects[leader])
-      defer { (cluster.replicas[leader], cluster.effects[leader]) = (replica, effects) }
+      var replica = cluster.replicas[leader]
+      var effects = cluster.effects[leader]
+      defer {
+        cluster.replicas[leader] = replica
+        cluster.effects[leader] = effects
+      }
       replica.handleAdminRequest(
         AdminRequest.change(MembershipChange([update])).encoded().span,
         from: ticket,

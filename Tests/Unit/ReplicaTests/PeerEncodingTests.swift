@@ -44,7 +44,8 @@ import Testing
       report.diskSpace = level
       #expect(report.diskSpace == level && report.leadershipPenalty == penalty)
     }
-    (report.leadershipPenalty, report.attachment) = (.max, .max)
+    report.leadershipPenalty = .max
+    report.attachment = .max
     #expect(report.diskSpace == .exhausted && report.snapshot == .notDue)
   }
 }

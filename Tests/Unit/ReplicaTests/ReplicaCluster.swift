@@ -226,7 +226,8 @@ struct ReplicaCluster {
 
   /// Restarts a member from its log, and from `emptyState` unless it has installed a snapshot.
   mutating func restart(_ index: Int, from emptyState: ReplicatedState) {
-    let (stored, features) = (storedStates[index], replicas[index].features)
+    let stored = storedStates[index]
+    let features = replicas[index].features
     replicas[index] = Replica(
       id: replicas[index].id,
       settings: RaftConfiguration(),
@@ -386,7 +387,9 @@ extension Reply {
 extension InitialState {
   fileprivate mutating func apply(_ write: Write) {
     if let restart = write.restart {
-      (snapshot, metadata, entries) = (restart, restart.metadata, [])
+      snapshot = restart
+      metadata = restart.metadata
+      entries = []
     }
     if let index = write.truncateFrom { entries.removeAll { $0.index >= index } }
     entries += write.entries

@@ -150,7 +150,8 @@ import Testing
   @Test func newLeaderDefersTransferToMemberThatHasNotRespondedYet() throws {
     var cluster = ReplicaCluster()
     let first = try cluster.elect()
-    let (second, silent) = ((first + 1) % 3, (first + 2) % 3)
+    let second = (first + 1) % 3
+    let silent = (first + 2) % 3
     cluster.isolated = [silent]
     #expect(Self.transfer(from: first, to: second, in: &cluster) == .done)
     #expect(Self.transfer(from: second, to: silent, in: &cluster) == .failure(Failure(.busy)))

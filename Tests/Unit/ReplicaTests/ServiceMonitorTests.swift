@@ -17,7 +17,8 @@ import Testing
     ("behind 30, alone 600, behind 1", "unavailable 31"),
   ])
   func derivesStateFromHistory(history: String, expected: String) throws {
-    var (now, applied) = (Instant.ms(0), LogIndex.zero)
+    var now = Instant.ms(0)
+    var applied = LogIndex.zero
     var monitor = ServiceMonitor(heartbeatInterval: .milliseconds(50), now: now)
     for words in history.split(separator: ",").map({ $0.split(separator: " ") }) {
       for _ in 0..<(try #require(Int(words[1]))) {

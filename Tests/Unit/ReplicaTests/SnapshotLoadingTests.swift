@@ -15,7 +15,8 @@ import Testing
 
   /// Enables auth, and isolates a follower that has one key and a watch.
   init() throws {
-    (cluster.savesSnapshots, cluster.delaysLoads) = (true, true)
+    cluster.savesSnapshots = true
+    cluster.delaysLoads = true
     leader = try cluster.elect()
     follower = (leader + 1) % 3
     let admin = Credential(token: "admin")
@@ -102,7 +103,8 @@ import Testing
     var single = ReplicaCluster(1)
     _ = try single.elect()
     _ = single.query("old", .linearizable, at: 0, 1)
-    var (effects, budget) = (ReplicaEffects(), WorkBudget(limit: 1 << 20))
+    var effects = ReplicaEffects()
+    var budget = WorkBudget(limit: 1 << 20)
     single.replicas[0].finishTurn(now: single.now, into: &effects)
     single.replicas[0].applyCommitted(now: single.now, budget: &budget, into: &effects)
     let ready = try #require(effects.readyQueries.first)

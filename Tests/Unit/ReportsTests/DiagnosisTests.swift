@@ -59,7 +59,10 @@ import Testing
   }
 
   private static func wipe(_ node: inout NodeStatus) {
-    (node[.incarnation], node[.leaderChanges], node.members, node.applied) = (9, 0, [], .zero)
+    node[.incarnation] = 9
+    node[.leaderChanges] = 0
+    node.members = []
+    node.applied = .zero
   }
 
   /// The failures in GUARANTEES.md that the cluster handles without an operator, or that end with a
@@ -76,7 +79,9 @@ import Testing
   private static var failures: [String: (Diagnosis, Problem.Code, action: String)] {
     let isolated = cluster([3], leader: nil)
     let full = diagnose {
-      ($0[1][.quotaBytes], $0[1][.quotaUsedBytes], $0[1][.quotaMember]) = (1000, 1000, 3)
+      $0[1][.quotaBytes] = 1000
+      $0[1][.quotaUsedBytes] = 1000
+      $0[1][.quotaMember] = 3
     }
     return [
       "A follower fails": (Diagnosis(cluster([1, 2])), .memberUnreachable, "journalctl"),
@@ -123,7 +128,8 @@ import Testing
       ),
       "An application's state machine traps": (
         diagnose {
-          ($0[2][.fault], $0[2][.haltedEntry]) = (UInt64(MemberFault.halted.rawValue), 7)
+          $0[2][.fault] = UInt64(MemberFault.halted.rawValue)
+          $0[2][.haltedEntry] = 7
         },
         .memberHalted, "can apply log entry 7"
       ),
@@ -255,16 +261,20 @@ import Testing
   )
   func quotaAdviceNamesMemberThatSetsQuota(member: UInt64, diskQuota: UInt64, advice: String) {
     var nodes = Self.cluster([1, 2]).nodes
-    (nodes[1][.quotaBytes], nodes[1][.quotaUsedBytes]) = (1000, 1000)
-    (nodes[1][.quotaMember], nodes[1][.supportedDiskQuotaBytes]) = (member, diskQuota)
+    nodes[1][.quotaBytes] = 1000
+    nodes[1][.quotaUsedBytes] = 1000
+    nodes[1][.quotaMember] = member
+    nodes[1][.supportedDiskQuotaBytes] = diskQuota
     let problem = Diagnosis(ClusterStatus(responder: NodeID(1), nodes: nodes)).problems.last
     #expect(problem?.advice?.hasPrefix("Keys take 1000 B, and leases 0 B. " + advice) == true)
   }
 
   @Test func quotaWarningReportsLeasesAndAdminReserve() {
     var nodes = Self.cluster([1, 2]).nodes
-    (nodes[1][.quotaBytes], nodes[1][.quotaUsedBytes]) = (1000, 900)
-    (nodes[1][.quotaReserveBytes], nodes[1][.quotaLeaseBytes]) = (125, 800)
+    nodes[1][.quotaBytes] = 1000
+    nodes[1][.quotaUsedBytes] = 900
+    nodes[1][.quotaReserveBytes] = 125
+    nodes[1][.quotaLeaseBytes] = 800
     let warning = Diagnosis(ClusterStatus(responder: NodeID(1), nodes: nodes)).problems.last
     #expect(warning?.impact == "Writes that add data are rejected, except those of admins.")
     #expect(warning?.advice?.hasPrefix("Keys take 100 B, and leases 800 B.") == true)
@@ -369,7 +379,8 @@ import Testing
 
   @Test func nodeWithoutStateHashHasNotDiverged() {
     var nodes = Self.cluster([1, 2, 3]).nodes
-    (nodes[0][.stateHash], nodes[1][.stateHash]) = (2, 2)
+    nodes[0][.stateHash] = 2
+    nodes[1][.stateHash] = 2
     #expect(ClusterStatus(responder: NodeID(1), nodes: nodes).divergentNodes == [])
   }
 
@@ -396,7 +407,8 @@ import Testing
 
   @Test func namesMemberThatMembershipChangeWaitsFor() {
     var member = MemberSummary(id: NodeID(4), isVoter: false, address: "", matchIndex: .zero)
-    (member.targetRole, member.fault) = (.voter, .unreachable)
+    member.targetRole = .voter
+    member.fault = .unreachable
     let diagnosis = Self.diagnose { nodes in
       for index in nodes.indices { nodes[index].members.append(member) }
     }

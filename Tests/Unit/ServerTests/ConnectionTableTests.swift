@@ -35,7 +35,9 @@ import Testing
   }
 
   @Test mutating func handshakeQueueSkipsEstablishedAndClosedConnections() {
-    let (open, closed, silent) = (add(), add(), add())
+    let open = add()
+    let closed = add()
+    let silent = add()
     _ = table.handle(.didAdmit(AccountID(index: 9), nil), on: open)
     table.remove(closed)
     #expect(table.pendingHandshakes.first == silent && table.pendingHandshakes.last == silent)
@@ -51,9 +53,9 @@ import Testing
   }
 
   @Test mutating func flushesEachConnectionOnceWithMembersFirst() {
-    let (client, closed, member) = (
-      add(), add(), add(.didIdentifyMember(NodeID(2), PeerEvidence()))
-    )
+    let client = add()
+    let closed = add()
+    let member = add(.didIdentifyMember(NodeID(2), PeerEvidence()))
     for id in [client, closed, member, client] { table.scheduleFlush(id) }
     table.remove(closed)
     table.sendDirty(into: &steps, workLimit: 4 << 20)
@@ -74,14 +76,18 @@ import Testing
   }
 
   @Test mutating func anotherUserCannotReplaceSessionRoute() {
-    let (owner, other, session) = (add(), add(), SessionID(2))
+    let owner = add()
+    let other = add()
+    let session = SessionID(2)
     table.route(session, of: 1, to: owner, credential: .none)
     table.route(session, of: 2, to: other, credential: .none)
     #expect(table.route(for: session, of: 1)?.connection == owner)
   }
 
   @Test mutating func sessionRouteFollowsLatestConnection() {
-    let (old, new, session) = (add(), add(), SessionID(1))
+    let old = add()
+    let new = add()
+    let session = SessionID(1)
     for id in [old, new] { table.route(session, to: id, credential: .none) }
     table.remove(old)
     #expect(table.route(for: session)?.connection == new)

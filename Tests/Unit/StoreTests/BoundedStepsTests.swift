@@ -210,7 +210,9 @@ extension ReplicatedState {
   ///
   /// If `isSettled` is true, also checks the invariants that hold only when no timers are due.
   func checkLocks(isSettled: Bool) {
-    var (waiting, requests, granted) = (0, 0, 0)
+    var waiting = 0
+    var requests = 0
+    var granted = 0
     for slot in 0..<UInt32(locks.lockRequests.slotCount) {
       guard let request = locks.lockRequests[slot] else { continue }
       if request.isWaiting {

@@ -41,9 +41,8 @@ import Testing
     try check(request, Request.self)
     var logged: [UInt8] = []
     Request.append(request.encoded().span, of: Credential(token: "anna"), to: &logged)
-    let (credential, offset) = (
-      Request.credential(in: logged.span), Request.commandOffset(in: logged.span)
-    )
+    let credential = Request.credential(in: logged.span)
+    let offset = Request.commandOffset(in: logged.span)
     #expect(credential == Credential(token: "anna") && offset == logged.count - 1)
   }
 

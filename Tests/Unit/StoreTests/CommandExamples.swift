@@ -24,7 +24,8 @@ enum CommandExamples {
 
   private static let completeTransaction: TransactionOperation = {
     var query = RangeQuery(range)
-    (query.revision, query.changeCount) = (Revision(7), 2)
+    query.revision = Revision(7)
+    query.changeCount = 2
     var transaction = TransactionOperation(then: [.range(query)])
     transaction.mode = .complete
     return transaction

@@ -59,7 +59,10 @@ extension Driver {
   /// Returns a store with 40 keys, whose replies, pages, and history are far smaller than that.
   private static func smallStore() throws -> Driver {
     var limits = StateLimits()
-    (limits.replyBytes, limits.pageKeys, limits.scanKeys, limits.historyBytes) = (3000, 4, 5, 2000)
+    limits.replyBytes = 3000
+    limits.pageKeys = 4
+    limits.scanKeys = 5
+    limits.historyBytes = 2000
     var driver = Driver(limits: limits)
     for start in [0, 20] { _ = try driver.transact(puts(start..<(start + 20))) }
     return driver
@@ -117,9 +120,12 @@ extension Driver {
   @Test(arguments: UInt64(1)...scaled(1, full: 20))
   func deferredResultsMatchInlineResults(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
-    var (reference, driver) = (Driver(), Driver())
-    (driver.state.limits.replyBytes, driver.state.limits.pageKeys) = (2400, 2)
-    var (deferredCount, supersededCount) = (0, 0)
+    var reference = Driver()
+    var driver = Driver()
+    driver.state.limits.replyBytes = 2400
+    driver.state.limits.pageKeys = 2
+    var deferredCount = 0
+    var supersededCount = 0
     for step in 0..<150 {
       let operations = (0..<8).map { _ in Self.randomOperation(&workload) }
       let expected = try reference.transact(operations, mode: .paged)
@@ -142,7 +148,9 @@ extension Driver {
     _ = try driver.transact(Self.puts(40..<43))
     for changeCount in [0, 1, 2, 3, UInt64.max] {
       var query = RangeQuery(.all)
-      (query.revision, query.changeCount, query.countOnly) = (Revision(3), changeCount, true)
+      query.revision = Revision(3)
+      query.changeCount = changeCount
+      query.countOnly = true
       let page = Page(
         revision: Revision(3),
         count: 40 + min(changeCount, 3),
@@ -255,7 +263,8 @@ extension Driver {
     let list = Operation.range(RangeQuery(KeyRange(prefix: Array("k".utf8))))
     #expect(try driver.transact(Self.puts(0..<1) + [list], as: user).hasDeferredResults)
     var query = RangeQuery(.all)
-    (query.revision, query.changeCount) = (Revision(2), 1)
+    query.revision = Revision(2)
+    query.changeCount = 1
     #expect(try driver.read(.range(query), as: user).code == .permissionDenied)
     let transaction = TransactionOperation(then: [list], otherwise: [Self.list])
     #expect(try driver.read(.transaction(transaction), as: user).code == .permissionDenied)

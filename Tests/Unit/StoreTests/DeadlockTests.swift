@@ -73,7 +73,8 @@ import Testing
   }
 
   @Test mutating func visitingNestedRequestsStopsWhenAsked() throws {
-    let (session, other) = (try driver.openSession(), try driver.openSession(id: 2))
+    let session = try driver.openSession()
+    let other = try driver.openSession(id: 2)
     _ = try acquire(1, .exclusive, in: session)
     _ = try acquire(2, .exclusive, in: other)
     _ = try acquire(3, .exclusive, parent: 1, in: session)

@@ -74,7 +74,8 @@ import Testing
     }
     for _ in 0..<2 { try finishPass() }
     let needed = try ReplicatedState(chunks: driver.state.snapshotChunks()).memoryByteCount
-    let (used, didRestart) = (driver.state.memoryByteCount, step())
+    let used = driver.state.memoryByteCount
+    let didRestart = step()
     #expect(used <= needed + needed / 4 && !didRestart)
   }
 
@@ -97,7 +98,8 @@ import Testing
     #expect(defragmenter.hasWork)
     let hash = driver.state.stateHash
     let writer = Task.detached { [encoder = StateEncoder(of: driver.state)] in
-      var (encoder, decoder) = (encoder, StateDecoder())
+      var encoder = encoder
+      var decoder = StateDecoder()
       while let chunk = encoder.nextChunk() { try decoder.add(chunk) }
       return try decoder.finish().stateHash
     }
@@ -134,10 +136,12 @@ import Testing
   // Invariants: E4, A13, S7.
   @Test(.slow, arguments: UInt64(1)...scaled(2, full: 12))
   mutating func passesDoNotChangeBehavior(seed: UInt64) throws {
-    var (workload, random) = (RandomWorkload(seed: seed), SplitMix64(seed: seed))
+    var workload = RandomWorkload(seed: seed)
+    var random = SplitMix64(seed: seed)
     let limits = seed.isMultiple(of: 2) ? StateLimits.tiny : StateLimits()
     var original = Driver(limits: limits)
-    (driver, defragmenter.stepCount) = (Driver(limits: limits), 9)
+    driver = Driver(limits: limits)
+    defragmenter.stepCount = 9
     var watchers = [LaggingWatcher(original.state), LaggingWatcher(driver.state)]
     var copy: (state: ReplicatedState, chunks: [[UInt8]])?
     var passCount = 0
@@ -151,8 +155,10 @@ import Testing
         copy = copy == nil ? (driver.state, original.state.snapshotChunks()) : nil
       }
       let batch = workload.batch()
-      (original.time, driver.time) = (workload.time, workload.time)
-      let (replies, actual) = try (original.apply(batch), driver.apply(batch))
+      original.time = workload.time
+      driver.time = workload.time
+      let replies = try original.apply(batch)
+      let actual = try driver.apply(batch)
       try #require(actual == replies && driver.state.stateHash == original.state.stateHash)
       for reply in replies { workload.observe(reply) }
       var past = RangeQuery(.all)

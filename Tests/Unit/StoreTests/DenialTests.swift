@@ -30,7 +30,8 @@ import Testing
   }
 
   @Test func namesUserResourceAndStrongestMissingPermission() {
-    let (key, prefix) = (Array("b".utf8), KeyRange(prefix: Array("b/".utf8)))
+    let key = Array("b".utf8)
+    let prefix = KeyRange(prefix: Array("b/".utf8))
     let transaction = TransactionOperation(
       compares: [Compare(.exists(key: [99], true))],
       then: [.put(Put(key: [97], value: []))],
@@ -57,7 +58,8 @@ import Testing
 
   @Test mutating func namesLeaseOrSessionOfAnotherUserButNotItsOwner() throws {
     let bert = try driver.setUser("bert", [])
-    let (lease, session) = (try driver.grantLease(as: bert), try driver.openSession(as: bert))
+    let lease = try driver.grantLease(as: bert)
+    let session = try driver.openSession(as: bert)
     let start = "user 'anna' lacks the 'admin' permission to use lease or session"
     for command in [Command.revokeLease(lease), .renewLeases([lease])] {
       #expect(message(for: command) == "\(start) \(lease), which it doesn't own")

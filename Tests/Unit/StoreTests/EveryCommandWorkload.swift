@@ -46,7 +46,8 @@ struct EveryCommandWorkload {
   mutating func observe(_ reply: Reply, to request: Request) {
     switch (reply, request.command) {
     case (.sessionOpened(let opened), _) where opened.session.isNodeOwned:
-      (nodeSession, nodeSequence) = (opened.session, 0)
+      nodeSession = opened.session
+      nodeSequence = 0
     case (.sessionOpened(let opened), .openSession(let open)) where open.label.isEmpty:
       unusedSessions.append(opened.session)
     case (.lock(.granted(let token)), .acquire(let acquire))
@@ -173,14 +174,16 @@ struct EveryCommandWorkload {
       let rules: [UserRule] = [
         .admin, .write(Self.queue), .read([]), .lock([]), .inherit(user()), .limit(.leases, 2),
       ]
-      let (name, chosen) = (user(), rules.filter { _ in random.chance(1, in: 3) })
+      let name = user()
+      let chosen = rules.filter { _ in random.chance(1, in: 3) }
       guard requestCount % 3 == 0 else { return .user(.set(name, chosen)) }
       return .user(.changeRules(user: name, adding: chosen, removing: [.admin, .lock([])]))
     case 3: return .user(.remove(user()))
     case 4, 5:
       let token = Credential(token: "token \(random.below(6))")
       let ttl = random.below(3) * 20_000
-      let (name, label) = (user(), [UInt8(97 + random.below(2))])
+      let name = user()
+      let label = [UInt8(97 + random.below(2))]
       guard requestCount % 3 == 0 else {
         return .user(.addToken(user: name, label: label, ttl: ttl, token))
       }

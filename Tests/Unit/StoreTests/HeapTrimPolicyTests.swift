@@ -16,7 +16,8 @@ import Testing
     ]
     let budget = MemoryBudget(processByteCount: 1000 << 20)
     var policy = HeapTrimPolicy()
-    var (now, cpuTime): (UInt64, UInt64) = (0, 0)
+    var now: UInt64 = 0
+    var cpuTime: UInt64 = 0
     for (index, step) in steps.enumerated() {
       now += 1_000_000_000
       cpuTime += step.cpuPercent * 10_000_000

@@ -21,9 +21,8 @@ import Testing
     byteCount: Int,
     lifetime: KeyLifetime = .unbounded
   ) throws {
-    let (value, options) = (
-      [UInt8](repeating: 1, count: byteCount), WriteOptions(lifetime: lifetime)
-    )
+    let value = [UInt8](repeating: 1, count: byteCount)
+    let options = WriteOptions(lifetime: lifetime)
     let puts = keys.map { Put(key: Array("\(10_000 + $0)".utf8), value: value, options: options) }
     let reply = try driver.transact(puts.map { .put($0) })
     try #require(reply.code == nil)
@@ -51,8 +50,10 @@ import Testing
   @Test(arguments: Load.allCases) mutating func footprintIsBoundedAfterEveryEntry(load: Load) throws
   {
     let quota: UInt64 = 60_000
-    (driver.state.limits.cleanupSteps, driver.state.limits.scanKeys) = (2, 32)
-    (driver.state.limits.pageKeys, driver.state.limits.minCompactionBytes) = (32, 1)
+    driver.state.limits.cleanupSteps = 2
+    driver.state.limits.scanKeys = 32
+    driver.state.limits.pageKeys = 32
+    driver.state.limits.minCompactionBytes = 1
     try configure(.storageQuota, quota)
     var highest: UInt64 = 0
     for round in 0..<8 {
@@ -98,7 +99,8 @@ import Testing
     try wait(seconds: secondsBefore)
     // The second deletion must get its own five minutes.
     for key in [50, 0] {
-      let (revision, limit) = (driver.state.revision, driver.state.historyByteLimit)
+      let revision = driver.state.revision
+      let limit = driver.state.historyByteLimit
       try delete(from: key)
       #expect(driver.state.historyByteLimit >= limit)
       try wait(seconds: 295)

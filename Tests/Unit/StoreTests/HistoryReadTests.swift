@@ -66,7 +66,8 @@ import Testing
       scan.add(slot, range: KeyRange(prefix: Self.key(1000 + slot)), from: changes.firstPosition)
     }
     scan.advance(on: changes, steps: 1 << 20, minWatcherCount: 8)
-    var (wide, narrow) = (scan.lookahead(of: 0), scan.lookahead(of: 1))
+    var wide = scan.lookahead(of: 0)
+    var narrow = scan.lookahead(of: 1)
     let positions = Array(changes.firstPosition..<changes.nextPosition)
     let candidates = positions.map { wide.nextCandidate(from: $0) }
     #expect(candidates == positions)
@@ -79,17 +80,22 @@ import Testing
     let revision = driver.state.revision
     func query(of range: KeyRange, offset: UInt64) -> Query {
       var counting = RangeQuery(range)
-      (counting.revision, counting.countOnly) = (revision, true)
+      counting.revision = revision
+      counting.countOnly = true
       return .keyCount(counting, offset: offset)
     }
     try write(1000..<9000)
-    var (count, offset, queryCount): (Int64, UInt64, Int) = (0, 0, 0)
+    var count: Int64 = 0
+    var offset: UInt64 = 0
+    var queryCount = 0
     repeat {
       let reply = try driver.read(query(of: .all, offset: offset), as: .none)
       guard case .inspection(.keyCount(let nextOffset, let term)) = reply else {
         return #expect(Bool(false), "\(reply)")
       }
-      (count, offset, queryCount) = (count + term, nextOffset, queryCount + 1)
+      count += term
+      offset = nextOffset
+      queryCount += 1
       try write([10_000 + queryCount])
     } while offset > 0
     #expect(count == 1000 && queryCount == 2)

@@ -35,7 +35,8 @@ import Testing
   @Test(arguments: UInt64(1)...scaled(1, full: 6))
   func historicalReadsMatchPastStates(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
-    var (keyspace, work) = (MVCCStore(), WorkBudget.unlimited)
+    var keyspace = MVCCStore()
+    var work = WorkBudget.unlimited
     var states: [[UInt8: UInt64]] = [[:], [:]]
     for revision in UInt64(2)...1500 {
       var state = states[states.count - 1]

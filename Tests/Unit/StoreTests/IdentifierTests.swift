@@ -43,7 +43,8 @@ import Testing
   // Invariants: K9.
   @Test func identifiersNeverRepeatAcrossRestoresOfAnyBackups() throws {
     var driver = Driver()
-    var (backups, all) = ([driver], try Issued(by: &driver))
+    var backups = [driver]
+    var all = try Issued(by: &driver)
     for (hours, choice) in [1, 0, 1, 1, 3, 2].enumerated() {
       backups.append(driver)
       driver = try Self.restore(backups[choice], hoursLater: UInt64(hours) + 1)
@@ -68,7 +69,8 @@ import Testing
     var driver = Driver()
     if clock == 1_790_000_000_000_000 { driver = try Self.restore(driver, hoursLater: 1) }
     _ = try Issued(by: &driver)
-    let (revision, token) = (driver.state.revision.rawValue, driver.state.locks.lastToken)
+    let revision = driver.state.revision.rawValue
+    let token = driver.state.locks.lastToken
     #expect(driver.state.beginNewEpoch(at: clock).unusableClock == clock)
     #expect(driver.state.revision.rawValue - revision == 1_000_000_000)
     #expect(driver.state.locks.lastToken - token == 1_000_000_000)
@@ -90,7 +92,8 @@ import Testing
 
   // Invariants: K9.
   @Test func newClusterRejectsSessionsAndLeasesOfOldOne() throws {
-    var (old, new) = (Driver(), Driver())
+    var old = Driver()
+    var new = Driver()
     new.time += 1
     let ids = try Issued(by: &old).ids
     #expect(try ids.isDisjoint(with: Issued(by: &new).ids))
@@ -101,7 +104,8 @@ import Testing
 
   @Test func userCannotClaimIDThatAnyEarlierClusterGenerated() throws {
     var driver = try Driver.withAuthEnabled()
-    let (anna, bert) = (try driver.setUser("anna", []), try driver.setUser("bert", []))
+    let anna = try driver.setUser("anna", [])
+    let bert = try driver.setUser("bert", [])
     var ids = [try driver.grantLease(as: anna)]
     let backup = driver
     for hours in UInt64(1)...4 {

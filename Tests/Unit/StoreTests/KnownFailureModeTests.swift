@@ -259,7 +259,8 @@ import Testing
     var driver = try makeDriver(at: 3)
     var table = WatchTable(state: driver.state)
     var request = WatchRequest(watch: 1, range: .all, start: Revision(6))
-    (request.wantsProgress, request.allowsFutureStart) = (true, true)
+    request.wantsProgress = true
+    request.allowsFutureStart = true
     let id = WatcherID(connection: 1, watch: 1)
     #expect(try table.start(request, as: id, by: .none, on: driver.state) == Revision(6))
     var output = WatchOutput()

@@ -64,7 +64,8 @@ import TestSupport
       TransactionSize(TransactionOperation(compares: compares, then: then, otherwise: otherwise))
         .violation
     }
-    let (get, compare) = (Operation.get(Get(key: [1])), Compare(.exists(key: [1], true)))
+    let get = Operation.get(Get(key: [1]))
+    let compare = Compare(.exists(key: [1], true))
     let gets = Array(repeating: get, count: Self.limit)
     let compares = Array(repeating: compare, count: Self.limit)
     let fences = Array(repeating: Compare(.lockHeld(Fence(lock: [1], token: 1))), count: 64)

@@ -15,7 +15,8 @@ import Testing
     omitsValues: Bool = false
   ) throws -> ReplicatedState {
     var decoder = StateDecoder()
-    (decoder.budget, decoder.omitsValues) = (budget, omitsValues)
+    decoder.budget = budget
+    decoder.omitsValues = omitsValues
     for chunk in state.snapshotChunks() { try decoder.add(chunk) }
     return try decoder.finish()
   }
@@ -75,9 +76,11 @@ import Testing
   func everyAcceptedStateFits(valueSize: Int) throws {
     let budget = MemoryBudget(processByteCount: 256 << 10)
     var driver = Driver()
-    (driver.state.limits.largeRevisionBytes, driver.state.limits.cleanupSteps) = (1000, 2)
+    driver.state.limits.largeRevisionBytes = 1000
+    driver.state.limits.cleanupSteps = 2
     driver.state.settings[.supportedQuota] = UInt64(try #require(budget.quota))
-    var (peak, key) = (driver.state, UInt64(0))
+    var peak = driver.state
+    var key = UInt64(0)
     for _ in 0..<3 {
       while !driver.state.isStorageFull {
         key += 1

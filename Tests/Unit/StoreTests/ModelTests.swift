@@ -137,7 +137,8 @@ import Testing
       return "oldest revision \(state.oldestRevision), expected \(model.oldestRevision)"
     }
     if state.nextDeadline?.rawValue != model.nextDeadline {
-      let (actual, expected) = (state.nextDeadline?.rawValue ?? 0, model.nextDeadline ?? 0)
+      let actual = state.nextDeadline?.rawValue ?? 0
+      let expected = model.nextDeadline ?? 0
       return "deadline \(actual) (\(String(describing: state.timers.first))), expected \(expected)"
     }
     if !state.hasAccurateQuotas { return "the quota ledger differs from the tables" }

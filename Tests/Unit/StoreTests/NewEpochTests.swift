@@ -35,7 +35,8 @@ import Testing
 
   @Test func userCannotTakeOverIDOfRestoredLease() throws {
     var driver = try Driver.withAuthEnabled()
-    let (anna, bert) = (try driver.setUser("anna", []), try driver.setUser("bert", []))
+    let anna = try driver.setUser("anna", [])
+    let bert = try driver.setUser("bert", [])
     let lease = try driver.grantLease(as: anna)
     _ = try Self.restore(&driver)
     _ = try Self.keyCount(of: &driver, after: 11)
@@ -122,7 +123,8 @@ import Testing
   }
 
   private static func backup(of state: ReplicatedState) -> [[UInt8]] {
-    var (encoder, chunks) = (StateEncoder(backupOf: state), [[UInt8]]())
+    var encoder = StateEncoder(backupOf: state)
+    var chunks = [[UInt8]]()
     while let chunk = encoder.nextChunk() { chunks.append(chunk) }
     return chunks
   }
@@ -143,7 +145,8 @@ import Testing
 
   @Test(arguments: UInt64(1)...2)
   func backupOfRandomStateRestoresSameKeys(seed: UInt64) throws {
-    var (driver, workload) = (Driver(limits: .tiny), RandomWorkload(seed: seed))
+    var driver = Driver(limits: .tiny)
+    var workload = RandomWorkload(seed: seed)
     for step in 1...300 {
       let batch = workload.batch()
       driver.time = workload.time

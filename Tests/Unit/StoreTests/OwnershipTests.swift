@@ -97,7 +97,8 @@ import TestSupport
 
   // Invariants: U10.
   @Test mutating func removedUserStopsRenewingAndKeepsLockUntilTTL() throws {
-    let (lease, holder) = (try driver.grantLease(as: anna), try driver.openSession(as: anna))
+    let lease = try driver.grantLease(as: anna)
+    let holder = try driver.openSession(as: anna)
     try attach(["a"], to: lease)
     _ = try driver.apply(requestID(holder, 1), acquire("shared"), as: anna)
     _ = try driver.applyOneShot(.user(.remove(Array("anna".utf8))), as: .admin)
@@ -143,7 +144,8 @@ import TestSupport
 
   @Test mutating func delegatedRequestSkipsPermissionsButNotQuotas() throws {
     let carl = try driver.setUser("carl", ["limit leases 1"])
-    let (ttl, stranger) = (WriteOptions(lifetime: .milliseconds(5000)), Credential(token: "guess"))
+    let ttl = WriteOptions(lifetime: .milliseconds(5000))
+    let stranger = Credential(token: "guess")
     let attempts = [
       carl, carl.delegated, carl.delegated, stranger.delegated, Credential.none.delegated,
     ]
@@ -156,7 +158,8 @@ import TestSupport
   }
 
   @Test mutating func userCannotAssignGeneratedLeaseID() throws {
-    let (lease, session) = (try driver.grantLease(as: anna), try driver.openSession(as: anna))
+    let lease = try driver.grantLease(as: anna)
+    let session = try driver.openSession(as: anna)
     driver.time += 10_000_000_000
     for id in [lease, session.rawValue] {
       #expect(
@@ -190,7 +193,8 @@ import TestSupport
   }
 
   @Test mutating func lockListingAndDeadlockHideOtherUsersDetails() throws {
-    let (first, second) = (try driver.openSession(as: anna), try driver.openSession(as: bert))
+    let first = try driver.openSession(as: anna)
+    let second = try driver.openSession(as: bert)
     let third = try driver.openSession(as: anna)
     _ = try driver.apply(requestID(first, 1), acquire("shared1"), as: anna)
     _ = try driver.apply(requestID(second, 1), acquire("shared2"), as: bert)
@@ -215,7 +219,8 @@ import TestSupport
   @Test mutating func statusHidesSizesAndHashWithoutMonitorRule() throws {
     _ = try driver.applyOneShot(put("a", "1"), as: anna)
     var visible = StateStatus()
-    (visible.revision, visible.time) = (2, driver.time)
+    visible.revision = 2
+    visible.time = driver.time
     #expect(try driver.read(.status, as: bert) == .inspection(.status(visible)))
     _ = try driver.setUser("bert", ["monitor"])
     #expect(try driver.read(.status, as: bert) == .inspection(.status(driver.state.status)))

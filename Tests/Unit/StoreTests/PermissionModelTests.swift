@@ -105,7 +105,10 @@ private struct PermissionModel {
     func redact(_ request: LockRequestInfo) -> LockRequestInfo {
       guard !owns(name, request.session.rawValue) else { return request }
       var request = request
-      (request.session, request.sequence, request.owner, request.label) = (.zero, .zero, 0, [])
+      request.session = .zero
+      request.sequence = .zero
+      request.owner = 0
+      request.label = []
       return request
     }
     var info = LockInfo(
@@ -249,6 +252,11 @@ private struct PermissionModel {
     return Request(.session(session, sequence, firstIncomplete: sequence), command)
   }
 
+  private static func createUsers(in driver: inout Driver) throws {
+    try apply([.setAuthEnabled(true, initialAdmin: .admin)], to: &driver)
+    try apply(names.map { .set($0, []) }, to: &driver)
+  }
+
   private static func apply(_ changes: [UserChange], to driver: inout Driver) throws {
     for change in changes {
       let reply = try driver.applyOneShot(.user(change), as: .admin)
@@ -265,10 +273,10 @@ private struct PermissionModel {
     var workload = RandomWorkload(seed: seed, on: driver.state)
     var model = Model(matching: driver.state)
     var permissions = PermissionModel(users: Self.names.reduce(into: [:]) { $0[$1] = [] })
-    try Self.apply([.setAuthEnabled(true, initialAdmin: .admin)], to: &driver)
-    try Self.apply(Self.names.map { .set($0, []) }, to: &driver)
+    try Self.createUsers(in: &driver)
     for _ in 0...Self.names.count { _ = model.apply([], time: driver.time) }
-    var (sequences, denialCount) = ([SessionID: UInt64](), 0)
+    var sequences = [SessionID: UInt64]()
+    var denialCount = 0
     for step in UInt64(0)..<600 {
       if workload.random.chance(1, in: 4) { driver.time += workload.random.below(300_000_000) }
       let name = Self.names[Int(workload.random.below(4))]

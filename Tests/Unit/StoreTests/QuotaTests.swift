@@ -76,7 +76,10 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
   // Invariants: U6.
   @Test(arguments: [(open, "sessions", "tooManySessions"), (grant, "leases", "limitReached")])
   func usersShareTableAndLeaveAdminReserve(command: Command, name: String, code: String) throws {
-    var driver = try Self.makeDriver { ($0.sessions, $0.leases) = (16, 16) }
+    var driver = try Self.makeDriver {
+      $0.sessions = 16
+      $0.leases = 16
+    }
     let anna = try driver.setUser("anna", [])
     let bert = try driver.setUser("bert", ["limit \(name) \(UInt64.max)"])
     let ownLimit = "quotaExceeded: at most 4 \(name) for this user"
@@ -190,7 +193,8 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
     }
     let anna = try driver.setUser("anna", ["write", "lock"])
     _ = try driver.applyOneShot(put("large", Self.largeValue), as: anna)
-    let (lease, session) = (try driver.grantLease(as: anna), try driver.openSession(as: anna))
+    let lease = try driver.grantLease(as: anna)
+    let session = try driver.openSession(as: anna)
     var sequence: UInt64 = 0
     func send(_ command: Command) throws -> ErrorCode? {
       sequence += 1
@@ -230,7 +234,10 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
   }
 
   @Test func smallRepliesOfOneUserLeaveRoomForOthers() throws {
-    var driver = try Self.makeDriver { ($0.totalStoredReplyBytes, $0.replyBytes) = (8000, 2000) }
+    var driver = try Self.makeDriver {
+      $0.totalStoredReplyBytes = 8000
+      $0.replyBytes = 2000
+    }
     let anna = try driver.setUser("anna", ["write"])
     let bert = try driver.setUser("bert", ["write"])
     _ = try driver.applyOneShot(put("large", Self.largeValue), as: bert)

@@ -112,7 +112,9 @@ import Testing
       var payload: [UInt8] = []
       let command = Command.operation(.deleteRange(deletion))
       RequestBatch.append(Request(requestID(session, sequence), command), to: &payload)
-      var (state, output, budget) = (driver.state, AppliedOutput(), WorkBudget.unlimited)
+      var state = driver.state
+      var output = AppliedOutput()
+      var budget = WorkBudget.unlimited
       let index = LogIndex(state.appliedIndex.rawValue + 1)
       var entry = state.begin(payload, at: index, time: ClusterTime(driver.time), into: &output)
       let progress = state.resume(with: &entry, budget: &budget, into: &output)
@@ -199,7 +201,8 @@ import Testing
       )
     else { return #expect(Bool(false)) }
     // The IDs that the store would assign to the next lease in this slot and to the next session.
-    let (lease, nextSessionID) = (first + 1 << 25, session.rawValue + 2)
+    let lease = first + 1 << 25
+    let nextSessionID = session.rawValue + 2
     for (offset, id) in [lease, nextSessionID].enumerated() {
       let reply = try driver.apply(
         requestID(session, 2 + UInt64(offset)),

@@ -68,7 +68,8 @@ import Testing
 
   @Test func headerIsAsShortAsItsFieldsAllow() {
     let allocator = RecordAllocator()
-    let (key, value): ([UInt8], [UInt8]) = ([1, 2, 3], [4, 5])
+    let key: [UInt8] = [1, 2, 3]
+    let value: [UInt8] = [4, 5]
     let narrow = KeyRecord.Metadata(
       modified: 1 << 56 - 2,
       created: 1 << 56 - 1 << 33 - 3,
@@ -84,7 +85,8 @@ import Testing
       var metadata = narrow
       metadata[keyPath: field] = number
       let original = allocator.make(key.span, value.span, metadata)
-      let (hash, footprint) = (original.hash, original.footprint)
+      let hash = original.hash
+      let footprint = original.footprint
       let record = allocator.relocate(original)
       #expect(record.metadata == metadata && record.headerByteCount == headerByteCount)
       #expect(record.key + record.value == key + value && record.hash == hash)
@@ -101,7 +103,8 @@ import Testing
       store.put((step % 7).bigEndianBytes.span, value.span, lease: step % 3)
       store.commit()
       let old = store.changes[step].previous
-      let (address, metadata) = (old.map { unsafe Int(bitPattern: $0.start) }, old?.metadata)
+      let address = old.map { unsafe Int(bitPattern: $0.start) }
+      let metadata = old?.metadata
       _ = store.discardOldestChange()
       guard let metadata else { continue }
       let reused = store.tree.make(step.bigEndianBytes.span, value.span, metadata)
@@ -194,7 +197,8 @@ import Testing
     }
     var bytes = driver.state.snapshotChunks().flatMap { $0 }
     #expect(try ReplicatedState(chunks: [bytes]) == driver.state)
-    var (offset, lastChange) = (0, 0..<0)
+    var offset = 0
+    var lastChange = 0..<0
     while offset < bytes.count {
       let end = offset + 5 + Int(bytes.load(at: offset + 1, as: UInt32.self))
       if bytes[offset] == SnapshotSection.changes.rawValue { lastChange = offset..<end }

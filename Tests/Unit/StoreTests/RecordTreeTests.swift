@@ -13,7 +13,8 @@ import Testing
     var records: [KeyRecord] = []
 
     func search(_ key: [UInt8]) -> (index: Int, isFound: Bool) {
-      var (index, end) = (0, records.count)
+      var index = 0
+      var end = records.count
       while index < end {
         let middle = (index + end) / 2
         if records[middle].key.lexicographicallyPrecedes(key) {

@@ -55,8 +55,12 @@ import Testing
 
   private static func initialState(_ random: inout SplitMix64) -> ReplicatedState {
     var limits = StateLimits.tiny
-    (limits.sessions, limits.oneShots, limits.oneShotBytes) = (12, 40, 20_000)
-    (limits.replyBytes, limits.pageBytes, limits.pageKeys) = (4000, 2000, 30)
+    limits.sessions = 12
+    limits.oneShots = 40
+    limits.oneShotBytes = 20_000
+    limits.replyBytes = 4000
+    limits.pageBytes = 2000
+    limits.pageKeys = 30
     limits.scanKeys = Int(random.draw(from: 4...12))
     limits.cleanupSteps = Int(random.draw(from: 2...12))
     limits.historyRevisions = random.draw(from: 20...120)
@@ -74,7 +78,8 @@ import Testing
   /// The copy has its own leaf capacity, clock, audit level, and work budget. In a short run, each
   /// copy applies several entries.
   private static func compare(seed: UInt64, entryCount: Int) throws -> Set<UInt8> {
-    var (workload, random) = (EveryCommandWorkload(seed: seed), SplitMix64(seed: seed))
+    var workload = EveryCommandWorkload(seed: seed)
+    var random = SplitMix64(seed: seed)
     var original = initialState(&random)
     var copy = try reloaded(original.snapshotChunks(), leafCapacity: Int(random.draw(from: 4...56)))
     var kinds: Set<UInt8> = []
@@ -136,7 +141,8 @@ import Testing
 
   /// Returns a state in which 99 of every 100 keys were deleted, after writes in random order.
   private func sparseQueue(_ limits: StateLimits) throws -> Driver {
-    var (driver, random) = (Driver(limits: limits), SplitMix64(seed: 1))
+    var driver = Driver(limits: limits)
+    var random = SplitMix64(seed: 1)
     let order = (0..<1500).map { ($0, random.next()) }.sorted { $0.1 < $1.1 }.map(\.0)
     _ = try driver.run(order.map { .operation(.put(Put(key: key($0), value: []))) })
     let gaps = (0..<15).map { KeyRange(from: key(100 * $0 + 1), to: key(100 * $0 + 100)) }
@@ -170,7 +176,8 @@ import Testing
   // Invariants: S9.
   @Test func versionLookupsDoNotCountTowardLimits() throws {
     var limits = StateLimits()
-    (limits.scanKeys, limits.cleanupSteps) = (3, 10_000)
+    limits.scanKeys = 3
+    limits.cleanupSteps = 10_000
     var driver = Driver(limits: limits)
     _ = try driver.run((0..<3000).map { put("\($0 % 3)", "") })
     _ = try driver.run([.compact(Revision(700))])
@@ -217,7 +224,8 @@ import Testing
 extension Driver {
   /// Applies commands as one entry of one-shot requests.
   fileprivate mutating func run(_ commands: [Command]) throws -> [Reply] {
-    let (index, expiry) = (state.appliedIndex.rawValue, ClusterTime(time))
+    let index = state.appliedIndex.rawValue
+    let expiry = ClusterTime(time)
     return try apply(
       commands.enumerated().map { offset, command in
         Request(.oneShot(OneShotID(high: index, low: UInt64(offset)), expiry: expiry), command)

@@ -72,7 +72,8 @@ import Testing
 
   @Test(arguments: ids) mutating func retrySurvivesTokenRotationAndAuthToggle(id: OneShotID) throws
   {
-    let (old, new) = (Credential(token: "old"), Credential(token: "new"))
+    let old = Credential(token: "old")
+    let new = Credential(token: "new")
     let name = Array("anna".utf8)
     try change(.addToken(user: name, label: [97], ttl: 0, old))
     let first = try send(id, as: old)

@@ -28,7 +28,8 @@ import Testing
 
   @Test func replyAndItsOutcomeFitLargestValue() throws {
     var driver = Driver()
-    let (session, other) = (try driver.openSession(), try driver.openSession(id: 2))
+    let session = try driver.openSession()
+    let other = try driver.openSession(id: 2)
     let value = [UInt8](repeating: 1, count: CommandLimits.valueByteCount)
     let commands: [Command] = [
       .operation(.put(Put(key: [1], value: value))),
@@ -49,7 +50,8 @@ import Testing
     let command = Command.operation(.put(Put(key: [1], value: [], options: options)))
     _ = try driver.apply(requestID(session, 1), command)
     let counts = [AuditLevel.off, .writes].map { level in
-      var (state, count) = (driver.state, 0)
+      var state = driver.state
+      var count = 0
       let time = ClusterTime(driver.time + 10_000_000_000)
       state.replay([], at: LogIndex(9), time: time, auditing: level) { _ in count += 1 }
       return count
@@ -93,7 +95,8 @@ import Testing
     _ = try driver.apply(requestID(session, 1), .acquire(Acquire([.init([1], .exclusive)])))
     var pending = [try #require(driver.state.locks.lock(named: [1]))]
     _ = try driver.apply(requestID(session, 2), .release(Release(token: 1)))
-    var (locks, steps) = (driver.state.locks, 1)
+    var locks = driver.state.locks
+    var steps = 1
     let sessions = driver.state.sessions
     let granted = locks.grantWaiters(
       &pending,

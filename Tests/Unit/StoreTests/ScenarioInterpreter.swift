@@ -93,7 +93,9 @@ final class ScenarioInterpreter {
     ]
     for (name, limit) in names { if let value = line[name] { limits[keyPath: limit] = Int(value) } }
     limits.requestWindow = line["window"] ?? limits.requestWindow
-    (driver, sessions, leases) = (Driver(limits: limits), [:], [:])
+    driver = Driver(limits: limits)
+    sessions = [:]
+    leases = [:]
     return []
   }
 
@@ -275,7 +277,10 @@ final class ScenarioInterpreter {
 
   private func acquire(_ arguments: [String]) throws -> Acquire {
     var targets: [Acquire.Target] = []
-    var (owner, parent, wait, delay) = (UInt64(0), UInt64(0), UInt64.max, UInt64(0))
+    var owner = UInt64(0)
+    var parent = UInt64(0)
+    var wait = UInt64.max
+    var delay = UInt64(0)
     for argument in arguments {
       let pair = argument.split(separator: "=").map(String.init)
       switch pair[0] {

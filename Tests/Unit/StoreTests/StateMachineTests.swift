@@ -79,7 +79,8 @@ func requestID(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> R
 
   @Test func acknowledgedRepliesReleaseTheirMemory() throws {
     var replies = StoredReplies()
-    let (large, small) = ([UInt8](repeating: 1, count: 1 << 20), [UInt8](repeating: 2, count: 8))
+    let large = [UInt8](repeating: 1, count: 1 << 20)
+    let small = [UInt8](repeating: 2, count: 8)
     replies.append(large.span, for: 1)
     replies.append(small.span, for: 2)
     replies.acknowledge(below: 2)

@@ -302,7 +302,8 @@ import TestSupport
 
   @Test func largeRevisionOutlastsSizeLimitOnlyWhileHeld() throws {
     var driver = Driver()
-    (driver.state.limits.historyBytes, driver.state.limits.largeRevisionBytes) = (6400, 10_000)
+    driver.state.limits.historyBytes = 6400
+    driver.state.limits.largeRevisionBytes = 10_000
     _ = try driver.transact((0..<300).map { write("k\($0)", 1) })
     _ = try driver.transact([write("later", 1)])
     #expect(driver.state.keyspace.changes.count == 301 && !driver.state.isHistoryOverLimit)
@@ -313,7 +314,8 @@ import TestSupport
   // Invariants: S5.
   @Test func idleClusterExpiresDefaultHistoryExceptForNewestRevisions() throws {
     var driver = Driver()
-    (driver.state.limits.historyRevisions, driver.state.limits.cleanupSteps) = (10, 16)
+    driver.state.limits.historyRevisions = 10
+    driver.state.limits.cleanupSteps = 16
     let start = driver.time
     for _ in 0..<100 {
       driver.time += 10_000_000

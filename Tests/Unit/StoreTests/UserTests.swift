@@ -157,7 +157,8 @@ import TestSupport
   @Test func tokenIsValidUntilRemovedOrExpired() throws {
     var driver = try Driver.withAuthEnabled()
     _ = try driver.setUser("anna", ["write"])
-    let (short, long) = (Credential(token: "short"), Credential(token: "long"))
+    let short = Credential(token: "short")
+    let long = Credential(token: "long")
     for (label, ttl, token) in [("short", UInt64(5000), short), ("long", 0, long)] {
       let add = UserChange.addToken(user: bytes("anna"), label: bytes(label), ttl: ttl, token)
       #expect(try driver.applyOneShot(.user(add), as: .admin) == .done)
@@ -269,7 +270,8 @@ import TestSupport
     let names = (0..<6).map { bytes("user \($0)") }
     let tokens = (0..<6).map { Credential(token: "token \($0)") }
     for _ in 0..<150 {
-      let (name, other) = (names[Int(random.below(6))], Int(random.below(6)))
+      let name = names[Int(random.below(6))]
+      let other = Int(random.below(6))
       let rules: [UserRule] = [.admin, .inherit(names[other]), .limit(.bytes, 9), .read(name)]
       let change: UserChange =
         switch random.below(6) {
@@ -308,7 +310,8 @@ import TestSupport
   }
 
   @Test func stateHashIncludesUsers() throws {
-    var (first, second) = (try Driver.withAuthEnabled(), try Driver.withAuthEnabled())
+    var first = try Driver.withAuthEnabled()
+    var second = try Driver.withAuthEnabled()
     #expect(first.state.stateHash == second.state.stateHash)
     _ = try first.setUser("anna", ["read a"])
     _ = try second.setUser("anna", ["read b"])

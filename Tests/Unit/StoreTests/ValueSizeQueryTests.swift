@@ -14,7 +14,8 @@ import Testing
       let put = Put(key: Array("k\(index)".utf8), value: [UInt8](repeating: 1, count: size))
       server.run(.operation(.put(put)))
     }
-    (query.keysOnly, query.includesValueSizes) = (true, true)
+    query.keysOnly = true
+    query.includesValueSizes = true
   }
 
   private func readValues() throws -> [[UInt8]]? {

@@ -12,7 +12,8 @@ import Testing
 
   @Test func mapsSetsAndDurationsRoundTrip() throws {
     var map = SortedMap<Int, Set<Int>>()
-    (map[2], map[1]) = ([], [5, 3, 4])
+    map[2] = []
+    map[1] = [5, 3, 4]
     #expect(try map.encoded() == Array("[1,[3,4,5],2,[]]".utf8))
     #expect(try SortedMap(decoding: map.encoded()) == map)
     let durations: Set<Duration> = [.seconds(-1.5), .nanoseconds(1), .seconds(1 << 40)]

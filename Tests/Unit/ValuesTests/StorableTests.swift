@@ -145,7 +145,8 @@ import Testing
   }
 
   @Test func revisionArithmeticDoesNotMakeIntegersAmbiguous() {
-    let (number, fallback): (UInt64?, UInt64) = (nil, 1)
+    let number: UInt64? = nil
+    let fallback: UInt64 = 1
     #expect(String(1000 + (number ?? fallback)) == "1001")
     #expect(StoreRevision(5) + 1 == 6 && StoreRevision(5) - 9 == 0)
   }

@@ -39,8 +39,11 @@ import Testing
     EncodingChecks.expectRoundTrip(request)
     request.identity = ClusterIdentity(5)
     request.members = [NodeID(4): "d:1", NodeID(2): "b:1"]
-    (request.backupByteCount, request.offset, request.part) = (9, 6, [1, 2, 3])
-    (request.revisionBump, request.salvages) = (InitRequest.maxRevisionBump, true)
+    request.backupByteCount = 9
+    request.offset = 6
+    request.part = [1, 2, 3]
+    request.revisionBump = InitRequest.maxRevisionBump
+    request.salvages = true
     EncodingChecks.expectRoundTrip(request)
     EncodingChecks.expectBitFlipsChangeValue(request)
     for stage in [InitReply.Stage.blocked, .refused, .receiving, .loading, .creating, .exists] {

@@ -80,7 +80,8 @@ import Testing
   }
 
   @Test func truncatedRequestIsFreeAndUnknownCommandIsExpensive() {
-    let (truncated, unknown) = (header([]), header([255, 0]))
+    let truncated = header([])
+    let unknown = header([255, 0])
     #expect(truncated.commandOffset == nil && truncated.worstCaseWork == 0)
     #expect(unknown.kind == nil && unknown.mayBeExpensive && unknown.worstCaseWork == 1 << 21)
   }

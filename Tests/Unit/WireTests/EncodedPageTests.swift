@@ -36,7 +36,8 @@ import Testing
     #expect(Self.decode(bytes) == Self.page(of: reply))
     #expect(bytes.indices.allSatisfy { Self.decode(Array(bytes[..<$0])) == nil })
     EncodingChecks.flipEveryBit(of: bytes) { flipped, bit in
-      let (page, expected) = (Self.decode(flipped), try? Reply(decodingAll: flipped))
+      let page = Self.decode(flipped)
+      let expected = try? Reply(decodingAll: flipped)
       #expect(expected == nil || page == Self.page(of: expected), "bit \(bit)")
     }
   }

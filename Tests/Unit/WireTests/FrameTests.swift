@@ -92,7 +92,8 @@ import Testing
 
   @Test func identityReplacesClusterIDInMemberHandshake() {
     // The identity equals the cluster ID, so only the flag tells the encodings apart.
-    let (cluster, identity) = (ClusterID(0xC1), ClusterIdentity(0xC1))
+    let cluster = ClusterID(0xC1)
+    let identity = ClusterIdentity(0xC1)
     let hello = Hello(
       role: .member,
       cluster: cluster,
@@ -143,7 +144,8 @@ import Testing
     status.members[1].nanosecondsSinceContact = 5
     status.members[1].fault = .lagging
     status.durations[.write, default: DurationHistogram()].add(400_000)
-    (status.version, status.clusterName) = ("1.2.3", "prod")
+    status.version = "1.2.3"
+    status.clusterName = "prod"
     status.initialPeers = [InitialPeer(id: NodeID(1), isReachable: true, address: "a:1")]
     status.samples = [NodeSample(), NodeSample()]
     status.historyEvents = [NodeHistoryEvent(.elected, subject: NodeID(1), value: 4)]

@@ -23,10 +23,12 @@ import Testing
 
   private static func status(of id: UInt64, _ secondsAgo: UInt32) -> NodeStatus {
     var status = NodeStatus()
-    (status.node, status.term, status.lastIndex) = (NodeID(id), Term(8), LogIndex(2205))
-    (status.role, status.version, status.clusterName) = (
-      id == 2 ? .leader : .follower, "1.\(id)", "prod"
-    )
+    status.node = NodeID(id)
+    status.term = Term(8)
+    status.lastIndex = LogIndex(2205)
+    status.role = id == 2 ? .leader : .follower
+    status.version = "1.\(id)"
+    status.clusterName = "prod"
     status[.leaderNanoseconds] = 19 * second
     status.members = (UInt64(1)...3).map { member in
       var summary = MemberSummary(
@@ -52,8 +54,10 @@ import Testing
       sample.ageMilliseconds = age - secondsAgo * 1000
       sample.isLeader = age > 20_000 ? id == 1 : id == 2 && age < 19_000
       sample.lastIndex = LogIndex(1000 + UInt64(240 - index) * 5)
-      (sample.writes, sample.errors) = (sample.isLeader ? 5 : 0, id == 3 ? 1 : 0)
-      (sample.p99Microseconds, sample.syncMicroseconds) = (900, 400)
+      sample.writes = sample.isLeader ? 5 : 0
+      sample.errors = id == 3 ? 1 : 0
+      sample.p99Microseconds = 900
+      sample.syncMicroseconds = 400
       return sample
     }
     return status

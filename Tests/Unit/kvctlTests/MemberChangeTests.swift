@@ -15,7 +15,8 @@ import Testing
   }
 
   @Test func rejectionIsDefiniteOnlyIfMembershipIsKnownToBeUnchanged() {
-    let (old, busy) = (members([1, 2, 3]), rejection(.membershipChangeInProgress))
+    let old = members([1, 2, 3])
+    let busy = rejection(.membershipChangeInProgress)
     #expect(!MemberChange.mayHaveChanged(despite: busy, from: old, to: old))
     #expect(MemberChange.mayHaveChanged(despite: busy, from: old, to: members([1, 2])))
     #expect(MemberChange.mayHaveChanged(despite: busy, from: old, to: nil))

@@ -5,7 +5,8 @@ import Testing
 
 @Suite struct TargetTests {
   @Test func prefersExistingAdminSocketUnlessIdentityIsChosen() {
-    var (withToken, withTLS) = (ClientConfiguration(), ClientConfiguration())
+    var withToken = ClientConfiguration()
+    var withTLS = ClientConfiguration()
     withToken.tokenFile = "token"
     withTLS.tls = ClientTLS(authority: "ca.pem")
     #expect(Target.prefers("/dev/null", over: ClientConfiguration()))

@@ -78,7 +78,8 @@ struct Ledger: StateMachine, Codable, Storable {
     configuration.timeout = .seconds(30)
     try await ClusterClient.with(configuration) { cluster in
       let ledger = Replicated<Ledger>(on: cluster)
-      let (ann, bob) = (try await ledger.query("ann"), try await ledger.query("bob"))
+      let ann = try await ledger.query("ann")
+      let bob = try await ledger.query("bob")
       for _ in 0..<count {
         // Each command is applied exactly once, even if a member crashes before replying.
         try await ledger.apply(.deposit(2, to: "ann"))

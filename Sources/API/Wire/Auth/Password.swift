@@ -68,7 +68,8 @@ extension PasswordSalt {
 
   /// Returns the change that makes `password` the user's password, which takes a while to compute.
   package func change(settingPassword password: [UInt8], of user: [UInt8]) -> UserChange {
-    var (derivation, budget) = (derivation(user: user, password: password), WorkBudget.unlimited)
+    var derivation = derivation(user: user, password: password)
+    var budget = WorkBudget.unlimited
     guard let token = derivation.advance(&budget) else {
       preconditionFailure("an unlimited budget ran out")
     }

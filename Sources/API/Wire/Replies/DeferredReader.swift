@@ -22,11 +22,16 @@ package struct DeferredReader: Sendable {
   /// Creates a reader, or returns `nil` if the operation doesn't return entries.
   package init?(_ operation: Operation, _ reply: DeferredReply, superseded: [SupersededVersion]) {
     guard var query = Self.query(for: operation, summary: reply.summary) else { return nil }
-    (query.revision, query.changeCount) = (reply.point.revision, reply.point.changeCount)
+    query.revision = reply.point.revision
+    query.changeCount = reply.point.changeCount
     summary = reply.summary
     countsOnly = query.countOnly
     // Counting needs the keys, because some of them may be superseded.
-    if query.countOnly { (query.countOnly, query.keysOnly, query.limit) = (false, true, 0) }
+    if query.countOnly {
+      query.countOnly = false
+      query.keysOnly = true
+      query.limit = 0
+    }
     query.byteLimit = 0
     remainingCount = query.limit == 0 ? .max : Int(query.limit)
     nextQuery = query
@@ -73,7 +78,8 @@ package struct DeferredReader: Sendable {
     switch summary {
     case .value(let revision, _): return .value(revision: revision, entries.first)
     case .page(let page):
-      let (count, listed) = (UInt64(entries.count), countsOnly ? [] : entries)
+      let count = UInt64(entries.count)
+      let listed = countsOnly ? [] : entries
       return .page(Page(revision: page.revision, count: count, next: nextKey, entries: listed))
     case .written(var write):
       write.previous = entries.first

@@ -34,7 +34,8 @@ extension Command: WireCodable {
     case .compact: self = .compact(try Revision(decoding: &input))
     case .compactOnce: self = .compactOnce(try Revision(decoding: &input))
     case .configure:
-      let (setting, value) = (try ClusterSetting(decoding: &input), try input.read(UInt64.self))
+      let setting = try ClusterSetting(decoding: &input)
+      let value = try input.read(UInt64.self)
       guard value <= setting.maxValue else { throw .invalid("value of \(setting.name)") }
       self = .configure(setting, value)
     case .setAlarm:

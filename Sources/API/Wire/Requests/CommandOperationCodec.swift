@@ -164,7 +164,8 @@ extension Update: WireCodable {
     case 2: change = .max(try input.read())
     case 3: change = .append(try input.readValue())
     case 4:
-      let (cost, limit) = (try input.read(Int64.self), try input.read(Int64.self))
+      let cost = try input.read(Int64.self)
+      let limit = try input.read(Int64.self)
       guard cost >= 0, limit >= 0 else { throw .invalid("reservation") }
       change = .reserve(cost: cost, limit: limit)
     default: throw .invalid("change")

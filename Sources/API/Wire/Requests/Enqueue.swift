@@ -67,7 +67,8 @@ package enum KeyStamp {
   package static let marker = UInt8(ascii: "@")
 
   package static func bytes(dueTime: UInt64, revision: UInt64, index: UInt16) -> [UInt8] {
-    let (time, revision) = (String(hexadecimal: dueTime), String(hexadecimal: revision))
+    let time = String(hexadecimal: dueTime)
+    let revision = String(hexadecimal: revision)
     return Array("@\(time)-\(revision)-\(String(hexadecimal: index))".utf8)
   }
 

@@ -32,10 +32,15 @@ package struct RequestHeader: Sendable {
       let copiesValue = mayBeExpensive || kind == .update && Self.isAppend(request, at: offset)
       worstCaseWork = copiesValue ? 1 << 21 : 0
     case .lock: worstCaseWork = 1 << 17
-    case .machine: (mayBeExpensive, worstCaseWork) = (hasBody, 1 << 17)
-    case .high: (mayBeExpensive, worstCaseWork) = (hasBody, hasBody ? 1 << 21 : 0)
+    case .machine:
+      mayBeExpensive = hasBody
+      worstCaseWork = 1 << 17
+    case .high:
+      mayBeExpensive = hasBody
+      worstCaseWork = hasBody ? 1 << 21 : 0
     case .transaction:
-      (mayBeExpensive, worstCaseWork) = (hasBody, max(1 << 21, min(64 * request.count, 1 << 25)))
+      mayBeExpensive = hasBody
+      worstCaseWork = max(1 << 21, min(64 * request.count, 1 << 25))
     }
   }
 

@@ -393,9 +393,8 @@ extension NodeStatus: WireCodable {
         clusterName = try section.readShortText("cluster name")
       case 11:
         while !section.isEmpty {
-          let (id, isReachable) = (
-            try NodeID(decoding: &section), try section.readFlag("reachable")
-          )
+          let id = try NodeID(decoding: &section)
+          let isReachable = try section.readFlag("reachable")
           let address = try section.readShortText("address")
           initialPeers.append(InitialPeer(id: id, isReachable: isReachable, address: address))
         }

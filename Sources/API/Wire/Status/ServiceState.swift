@@ -35,7 +35,7 @@ package enum ServiceState: Equatable, Sendable {
     }
   }
 
-  /// Returns what is left of a request's time to wait for a leader, counting from the leader's loss.
+  /// Returns what is left of a request's time to wait for a leader, counted from the leader's loss.
   package func remainder(of timeout: Duration, now: Instant) -> Duration {
     switch self {
     case .serving, .unavailable: timeout

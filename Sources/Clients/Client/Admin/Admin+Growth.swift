@@ -33,7 +33,8 @@ extension Admin {
 
   /// Returns the status of a node that may still be starting.
   private func waitForNode(at address: String) async throws -> MemberState {
-    let (clock, deadline) = (cluster.clock, cluster.callDeadline)
+    let clock = cluster.clock
+    let deadline = cluster.callDeadline
     guard Destination(address) != nil else { throw ClusterClient.invalidEndpoint(address) }
     while true {
       do { return try await state(ofNodeAt: address, failsFast: true) } catch let error

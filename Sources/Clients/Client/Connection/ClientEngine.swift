@@ -71,10 +71,16 @@ actor ClientEngine: LoopDriver {
     tokenFile: String? = nil
   ) throws(SystemError) {
     if let host = inProcessNodes as? any ClientHost {
-      (self.host, loop, executor, supervisor) = (host, nil, host.executor, host.supervisor)
+      self.host = host
+      loop = nil
+      executor = host.executor
+      supervisor = host.supervisor
     } else {
       let loop = try EventLoop()
-      (host, self.loop, executor, supervisor) = (nil, loop, loop, try SystemSupervisor.shared())
+      host = nil
+      self.loop = loop
+      executor = loop
+      supervisor = try SystemSupervisor.shared()
     }
     self.certificates = certificates
     self.inProcessNodes = inProcessNodes

@@ -315,8 +315,11 @@ extension ClusterClient {
     at revision: UInt64
   ) async throws -> Int {
     var query = PageQuery()
-    (query.countOnly, query.revision, query.consistency) = (true, revision, consistency)
-    var (remaining, count) = (keys, 0)
+    query.countOnly = true
+    query.revision = revision
+    query.consistency = consistency
+    var remaining = keys
+    var count = 0
     // Counting at a past revision scans the range, which can take several requests.
     while true {
       let page = try await page(remaining, query)

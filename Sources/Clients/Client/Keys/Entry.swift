@@ -31,8 +31,13 @@ extension Entry {
   ///   - value: The value.
   ///   - revision: The revision of the write.
   public init(key: Key, value: Value, revision: StoreRevision = 1) {
-    (self.key, path, self.value) = (key, key, value)
-    (created, modified, version, lease) = (revision, revision, 1, nil)
+    self.key = key
+    path = key
+    self.value = value
+    created = revision
+    modified = revision
+    version = 1
+    lease = nil
   }
 }
 

@@ -81,7 +81,8 @@ extension ClusterClient {
       drainDeadline = max(drainDeadline, start.advanced(by: closure.drainTimeout))
       await closure.didReturn.wait(until: start.advanced(by: closure.drainTimeout), on: clock)
     }
-    let (closures, timeout) = (cancelClosures(), configuration.shutdownTimeout)
+    let closures = cancelClosures()
+    let timeout = configuration.shutdownTimeout
     let deadline = clock.now.advanced(by: timeout)
     for closure in closures { await closure.didReturn.wait(until: deadline, on: clock) }
     if closures.allSatisfy(\.didReturn.hasHappened) {
@@ -142,7 +143,9 @@ extension Keyspace {
     _ operation: @escaping @Sendable () async throws -> Result,
     undo: (@Sendable (Result) async throws -> Void)? = nil
   ) async throws -> Result {
-    let (cluster, clock, didEnd) = (cluster, clock, OneTimeEvent())
+    let cluster = cluster
+    let clock = clock
+    let didEnd = OneTimeEvent()
     let deadline = undo == nil ? nil : clock.now.advanced(by: .seconds(86_400))
     let timeout = timeout ?? (undo == nil ? nil : clock.now.duration(to: cluster.callDeadline))
     cluster.beginCleanup()

@@ -38,7 +38,9 @@ package final class GuardedClosure: Sendable {
     holding: (grant: Grant, targets: [Acquire.Target])? = nil,
     drainTimeout: Duration = .zero
   ) {
-    (self.clients, self.holding, self.drainTimeout) = (clients, holding, drainTimeout)
+    self.clients = clients
+    self.holding = holding
+    self.drainTimeout = drainTimeout
     self.supervisor = supervisor
     parent = Self.enclosing.first
     continuesParent = parent?.isOwner ?? false

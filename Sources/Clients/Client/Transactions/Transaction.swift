@@ -156,7 +156,8 @@ public struct Transaction: Sendable {
   /// - Returns: The number of keys, taking this transaction's writes into account.
   /// - Throws: ``RoostError`` if the request fails.
   public mutating func count(_ keys: Keys = .all) async throws -> Int {
-    var (remainingKeys, count) = (keys.within(prefix), 0)
+    var remainingKeys = keys.within(prefix)
+    var count = 0
     // Counting at a past revision may scan the range, one page at a time.
     while true {
       let page = try await page(remainingKeys, countOnly: true)
@@ -306,7 +307,8 @@ extension Keyspace {
   private func commit(
     _ transaction: Transaction
   ) async throws -> (isCommitted: Bool, reply: MachineReply?) {
-    var (request, fences) = (transaction.request, TransactionRequest())
+    var request = transaction.request
+    var fences = TransactionRequest()
     // A read-only transaction needs no validation because it read a consistent snapshot.
     guard request.hasOperations || !transaction.grants.isEmpty || transaction.command != nil else {
       return (true, nil)

@@ -118,13 +118,15 @@ final class MirrorCore<Value: Storable>: Sendable {
     update { [fresh] state in
       let oldEntries = exchange(&state.entries, with: fresh.entries)
       for key in fresh.unreadable { state.entries[key] = oldEntries[key] }
-      (state.unreadable, state.revision) = (fresh.unreadable, revision)
+      state.unreadable = fresh.unreadable
+      state.revision = revision
     }
   }
 
   /// Keeps the contents up to date until the task is canceled or the client is closed.
   func synchronize() async {
-    var (needsReload, backoff) = (false, Duration.zero)
+    var needsReload = false
+    var backoff = Duration.zero
     while true {
       do {
         try await cluster.clock.sleep(for: backoff)

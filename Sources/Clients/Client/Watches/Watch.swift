@@ -116,7 +116,8 @@ final class WatchHandle: Sendable {
   }
 
   deinit {
-    let (engine, id) = (cluster.engine, id)
+    let engine = cluster.engine
+    let id = id
     Task { await engine.cancelWatch(id) }
   }
 

@@ -193,7 +193,10 @@ extension Journal {
       didInstall(snapshot, completion.error)
     case .marker(let previous):
       // If the disk is full, the next log write retries the marker.
-      guard completion.error?.reason != .noSpace else { return markers = previous }
+      guard completion.error?.reason != .noSpace else {
+        markers = previous
+        return
+      }
       failure = failure ?? completion.error
     case .read: didRead(completion)
     case .stat: didStat(completion)

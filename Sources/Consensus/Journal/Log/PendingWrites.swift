@@ -89,7 +89,8 @@ struct PendingWrites {
     let entries = entries.span
     for offset in entries.indices {
       let byteCount = encode(entries[offset])
-      let (term, index) = (entries[offset].term, entries[offset].index)
+      let term = entries[offset].term
+      let index = entries[offset].index
       if let currentRun = run, currentRun.term == term, currentRun.next == index {
         run?.count += 1
         run?.byteCount += byteCount

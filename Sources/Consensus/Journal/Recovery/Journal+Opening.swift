@@ -240,7 +240,8 @@ extension Journal {
     in spareSegment: SpareSegment?,
     after recovery: Recovery
   ) throws(DiskError) {
-    let (isPreallocated, reuse) = (spareSegment != nil, spareSegment?.reuse)
+    let isPreallocated = spareSegment != nil
+    let reuse = spareSegment?.reuse
     let byteCount = if let spareSegment { spareSegment.byteCount } else { try makeRoomAtStartup() }
     // The data after the end of the recovered log is being discarded. Reads must skip it, and the
     // files that contain it must be zero-filled before reuse.

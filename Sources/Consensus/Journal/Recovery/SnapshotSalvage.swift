@@ -39,7 +39,8 @@ package struct SnapshotSalvage {
     var bytes = (try? layout.readHeader(from: files)) ?? []
     let wasCorrected = Self.correct(header: &bytes)
     let decoded = try? SnapshotFormat.decodeHeader(bytes.span, of: nil)
-    (header, owner) = (decoded?.header, decoded?.owner)
+    header = decoded?.header
+    owner = decoded?.owner
     isHeaderCorrected = wasCorrected && decoded != nil
     layout.findChunks(startingAt: decoded == nil ? nil : bytes.count, in: files)
     self.layout = layout

@@ -54,7 +54,10 @@ extension Journal {
 
   private func discardSpare(_ number: UInt64) {
     // The next call to `prepareSpare` replaces the file.
-    if case .ready(let next) = spare, next.number == number { return spare = .none }
+    if case .ready(let next) = spare, next.number == number {
+      spare = .none
+      return
+    }
     recycledSegments.removeAll { $0.number == number }
     discard(FileName.segment(number))
   }

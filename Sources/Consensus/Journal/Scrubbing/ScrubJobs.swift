@@ -192,7 +192,8 @@ struct VerifyFileJob: DiskWork {
   private mutating func verifySpare(on device: UncachedFiles) throws(JournalError) {
     guard unusedSpace?.isFinished == true else {
       try verifyUnusedChunk(on: device)
-      return isFinished = corruption != nil
+      isFinished = corruption != nil
+      return
     }
     isFinished = true
     if try headerState(on: device) == .corrupt { fail("the segment header is corrupt") }

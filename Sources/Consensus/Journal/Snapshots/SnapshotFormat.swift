@@ -66,7 +66,8 @@ enum SnapshotFormat {
     contentByteCount: UInt64,
     after checksum: CRC32C
   ) -> [UInt8] {
-    var (bytes, checksum) = ([UInt8](repeating: 0, count: 4), checksum)
+    var bytes = [UInt8](repeating: 0, count: 4)
+    var checksum = checksum
     checksum.update(with: bytes.span)
     bytes.append(littleEndian: chunkCount)
     bytes.append(littleEndian: contentByteCount)

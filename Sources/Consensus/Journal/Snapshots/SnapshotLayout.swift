@@ -53,7 +53,8 @@ struct SnapshotLayout: Sendable {
   func chunk(_ number: Int, from files: any ReadableFiles) throws(JournalError) -> Chunk {
     let length = length(ofChunk: number)
     let chunk = try read(chunk: number, length: length, from: files)
-    let (storedLength, offset) = (chunk.bytes.uint32(at: 0), offset(ofChunk: number))
+    let storedLength = chunk.bytes.uint32(at: 0)
+    let offset = offset(ofChunk: number)
     if storedLength > length, storedLength <= chunkByteCount {
       throw corruption(at: fileByteCount, "unexpected end of file")
     }

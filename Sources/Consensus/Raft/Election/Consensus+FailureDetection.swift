@@ -20,7 +20,8 @@ extension Consensus {
     if leaderState?.transfer?.target == member { leaderState?.transfer?.deadline = now }
     guard let followerState, followerState.leader == member, !suspectsLeader else { return }
     guard let priority = membership[id]?.priority, priority > 0, membership.isVoter(id) else {
-      return earlyPreVoteTime = .distantFuture
+      earlyPreVoteTime = .distantFuture
+      return
     }
     // All followers get the hint at the same time, so they take turns to avoid a split vote.
     let rank = membership.members.count { other in
@@ -59,7 +60,8 @@ extension Consensus {
   /// Sets the election timeout to ten round trips, between the configured timeout and 2 seconds.
   package mutating func didMeasure(roundTrip: Duration) {
     guard settings.adaptsElectionTimeout else { return }
-    let (configured, previous) = (configuredElectionTimeout, settings.minElectionTimeout)
+    let configured = configuredElectionTimeout
+    let previous = settings.minElectionTimeout
     let timeout = max(min(roundTrip * 10, .seconds(2)), configured.lowerBound)
     settings.electionTimeout =
       timeout...(configured.upperBound + (timeout - configured.lowerBound) * 2)

@@ -39,7 +39,8 @@ struct SnapshotTransfer: Hashable, Sendable {
 
   /// Records the number of bytes that the follower reports having.
   mutating func didReceive(_ receipt: SnapshotReceipt, now: Instant) {
-    let (byteCount, isChunkLost) = (receipt.byteCount, receipt.hasGap && hasQueried)
+    let byteCount = receipt.byteCount
+    let isChunkLost = receipt.hasGap && hasQueried
     guard isChunkLost || byteCount != acknowledgedOffset else { return }
     if let acknowledgedOffset, byteCount > acknowledgedOffset, !isChunkLost {
       window.didAcknowledge(through: byteCount, now: now)

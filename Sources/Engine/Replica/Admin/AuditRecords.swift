@@ -18,7 +18,9 @@ extension AdminRequest {
       action = "leader.transfer"
       if member != .zero { subjects = ["\(member)"] }
     case .holdLevel(let isHeld, _): action = isHeld ? "featureLevel.hold" : "featureLevel.release"
-    case .replaceMember(let member): (action, subjects) = ("member.replace", ["\(member.id)"])
+    case .replaceMember(let member):
+      action = "member.replace"
+      subjects = ["\(member.id)"]
     }
     var record = AuditRecord(by: actor, action, subjects.map { Array($0.utf8) })
     record.outcome = "requested"

@@ -38,7 +38,8 @@ extension Replica {
       )
     } else if leader != .zero {
       let timeout = forwardTimeout(forAdminRequest: bytes)
-      let (deadline, isSlow) = (now.advanced(by: timeout), timeout > forwardTimeout)
+      let deadline = now.advanced(by: timeout)
+      let isSlow = timeout > forwardTimeout
       let ticket = forwards.add(client, to: leader, until: deadline, isSlow: isSlow)
       var forward = Forward(
         ticket: ticket,

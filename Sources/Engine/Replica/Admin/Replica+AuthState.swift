@@ -66,7 +66,8 @@ extension Replica {
     }
     guard let last = entries.lastIndex(where: { ReplicatedState.changesAuthSetting($0.requests) })
     else { return state.isAuthEnabled }
-    var (copy, output) = (state, AppliedOutput())
+    var copy = state
+    var output = AppliedOutput()
     for entry in entries[...last] {
       if entry.kind == .level, let change = try? LevelChange(decodingAll: entry.payload) {
         copy.applyLevelChange(change)

@@ -110,7 +110,9 @@ struct DiskSpaceMonitor: Sendable {
   ///
   /// While a snapshot is being saved, the space that the old one takes is about to be freed again.
   mutating func update(estimate: Int, hasMachine: Bool, isSaving: Bool, now: Instant) {
-    (self.estimate, self.hasMachine, self.now) = (estimate, hasMachine, now)
+    self.estimate = estimate
+    self.hasMachine = hasMachine
+    self.now = now
     if isSaving { settlesAt = now.advanced(by: Self.settlingTime) }
     let isSettled = now >= settlesAt && !usage.isChanging
     settledByteCount = max(usage.availableByteCount, isSettled ? 0 : settledByteCount)

@@ -106,7 +106,8 @@ extension Replica {
 
   /// The largest quota that this node's memory and disk support, or 0 if neither is known.
   var supportedQuota: UInt64 {
-    let (memoryQuota, diskQuota) = (memory.quota ?? 0, disk.usage.supportedQuota)
+    let memoryQuota = memory.quota ?? 0
+    let diskQuota = disk.usage.supportedQuota
     let isUnknown = memoryQuota == 0 || diskQuota == 0
     return UInt64(isUnknown ? max(memoryQuota, diskQuota) : min(memoryQuota, diskQuota))
   }

@@ -109,7 +109,8 @@ struct DivergenceDetector: Sendable {
     }
     guard isSplit, now >= nextNotice else { return [] }
     nextNotice = now.advanced(by: consensus.settings.heartbeatInterval)
-    let (id, notice) = (consensus.id, StateCheck(.split, at: lastIndex))
+    let id = consensus.id
+    let notice = StateCheck(.split, at: lastIndex)
     return consensus.membership.members.filter { $0.id != id }.map { .send(notice, to: $0.id) }
   }
 
@@ -125,7 +126,8 @@ struct DivergenceDetector: Sendable {
     case .request, .machineRequest:
       let includesMachine = check.step == .machineRequest
       guard !consensus.isLeader, !includesMachine || check.hash == machineVersion else { break }
-      (pendingHashIndex, pendingHashIncludesMachine) = (check.index, includesMachine)
+      pendingHashIndex = check.index
+      pendingHashIncludesMachine = includesMachine
     case .response, .machineResponse:
       if consensus.isLeader { return record(check, from: member, in: consensus, now: now) }
     case .verdict:
@@ -145,7 +147,8 @@ struct DivergenceDetector: Sendable {
     guard let index = pendingHashIndex.take() else { return false }
     let response = StateCheck(.response, at: applied, hash: hash)
     guard pendingHashIncludesMachine, index == applied else {
-      (recordedCheck, hasUnreportedHash) = (response, true)
+      recordedCheck = response
+      hasUnreportedHash = true
       return false
     }
     guard isBetweenEntries, unfinishedCheck == nil else { return false }
@@ -197,7 +200,11 @@ struct DivergenceDetector: Sendable {
   // MARK: Leader
 
   /// Abandons any comparison, because this node isn't a leader that can take part in one.
-  mutating func stopComparing() { (comparison, isSplit, isMachineSplit) = (nil, false, false) }
+  mutating func stopComparing() {
+    comparison = nil
+    isSplit = false
+    isMachineSplit = false
+  }
 
   /// Starts a comparison if one is due, or checks the current one for a timeout.
   ///
@@ -213,14 +220,18 @@ struct DivergenceDetector: Sendable {
     }
     let members = consensus.membership.members
     // A single-member cluster can't disagree.
-    if members.count == 1 { (isSplit, splitNoticeExpiry) = (false, nil) }
+    if members.count == 1 {
+      isSplit = false
+      splitNoticeExpiry = nil
+    }
     guard members.count > 1, now >= nextComparison else { return [] }
     let includesMachine =
       machineVersion > 0 && now >= nextMachineComparison && committed > lastMachineIndex
       && unfinishedCheck == nil && Self.allRun(machineVersion, in: consensus, now: now)
     guard includesMachine || committed > lastIndex || !wasUnanimous else { return [] }
     if includesMachine { nextMachineComparison = now.advanced(by: Self.minMachineInterval) }
-    (lastIndex, wasUnanimous) = (committed, false)
+    lastIndex = committed
+    wasUnanimous = false
     comparison = Comparison(
       index: committed,
       startedAt: now,
@@ -228,7 +239,8 @@ struct DivergenceDetector: Sendable {
       responseDeadline: now.advanced(by: consensus.settings.electionTimeout.upperBound * 2),
       recipients: Self.reachableMembers(in: consensus, now: now)
     )
-    (pendingHashIndex, pendingHashIncludesMachine) = (committed, includesMachine)
+    pendingHashIndex = committed
+    pendingHashIncludesMachine = includesMachine
     let request =
       includesMachine
       ? StateCheck(.machineRequest, at: committed, hash: UInt64(machineVersion))
@@ -305,7 +317,8 @@ struct DivergenceDetector: Sendable {
     finish(comparison, in: consensus, now: now)
     guard comparison.hasMismatch, comparison.agreedHash(in: consensus.membership) == nil, !isSplit
     else { return [] }
-    (isSplit, isMachineSplit) = (true, comparison.includesMachine)
+    isSplit = true
+    isMachineSplit = comparison.includesMachine
     let advice =
       comparison.includesMachine
       ? "Check that the application's state machine is deterministic"

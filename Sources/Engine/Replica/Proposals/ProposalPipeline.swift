@@ -175,7 +175,8 @@ package struct ProposalPipeline: Sendable {
     let waiters = takeWaiters()
     proposedBatches.removeAll()
     unsyncedWrites.removeAll()
-    (lastLevelChangeIndex, lastEmptyIndex) = (.zero, .zero)
+    lastLevelChangeIndex = .zero
+    lastEmptyIndex = .zero
     return waiters
   }
 
@@ -296,7 +297,8 @@ package struct OpenBatch: Sendable {
     guard byteCount > maxByteCount / 2 || chunks.count >= Self.maxUserChunkCount else {
       return true
     }
-    var (ownByteCount, ownChunkCount) = (0, 0)
+    var ownByteCount = 0
+    var ownChunkCount = 0
     for index in chunks.indices where chunks[index].user == user {
       ownByteCount += chunks[index].bytes.count
       ownChunkCount += 1
@@ -321,7 +323,9 @@ package struct OpenBatch: Sendable {
     from waiter: Waiter,
     maxWork: Int
   ) {
-    let (credential, user, work) = (sender.credential, sender.user, header.worstCaseWork)
+    let credential = sender.credential
+    let user = sender.user
+    let work = header.worstCaseWork
     let encodedSize = 4 + request.count + (credential == .none ? 0 : Request.credentialByteCount)
     defer { byteCount += encodedSize }
     if isUrgent(header, from: user) {
@@ -355,7 +359,8 @@ package struct OpenBatch: Sendable {
     var taken = renewals.waiters.isEmpty ? [] : [renewals]
     var takenByteCount = renewals.bytes.count
     renewals = Chunk()
-    var (chunkCount, work) = (0, 0)
+    var chunkCount = 0
+    var work = 0
     for chunk in chunks {
       guard takenByteCount + chunk.bytes.count <= LogEntry.payloadLimit,
         chunk.worstCaseWork == 0 || work < maxWork

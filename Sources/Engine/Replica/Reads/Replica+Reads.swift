@@ -151,7 +151,8 @@ struct ReadTable: Sendable {
   /// Removes and returns a pending watch, or returns `nil` if it was canceled.
   mutating func takeWatch(_ serial: UInt64) -> (request: WatchRequest, client: ClientTicket)? {
     guard let watch = watches.removeValue(forKey: serial) else { return nil }
-    let (connection, id) = (watch.client.connection, watch.request.watch)
+    let connection = watch.client.connection
+    let id = watch.request.watch
     if let index = watchSerials[connection]?[id]?.firstIndex(of: serial) {
       watchSerials[connection]?[id]?.remove(at: index)
     }

@@ -148,7 +148,8 @@ extension Replica {
   /// The low byte of the heartbeats' attachment is its position in the membership, counting from 1.
   /// A change of members can briefly designate another one, which is harmless.
   private var snapshotWriter: NodeID {
-    let (members, position) = (consensus.membership.members, Int(consensus.attachment & 0xFF) - 1)
+    let members = consensus.membership.members
+    let position = Int(consensus.attachment & 0xFF) - 1
     return members.indices.contains(position) ? members[position].id : .zero
   }
 

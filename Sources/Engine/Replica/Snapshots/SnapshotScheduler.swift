@@ -72,7 +72,9 @@ struct SnapshotScheduler: Sendable {
 
   mutating func beginSave(isRepair: Bool = false) {
     byteCountBeforeRepair = isRepair ? appliedByteCount : nil
-    (isSaving, isRequested, isPostponed) = (true, false, false)
+    isSaving = true
+    isRequested = false
+    isPostponed = false
     appliedByteCount = 0
     retryByteCount = 0
   }
@@ -94,7 +96,10 @@ struct SnapshotScheduler: Sendable {
     failureCount += 1
     retryTime = now.advanced(by: .seconds(failureCount <= 30 ? 1 : 8))
     // A repair that keeps failing must not postpone the regular snapshots.
-    if let byteCountBeforeRepair { return appliedByteCount += byteCountBeforeRepair }
+    if let byteCountBeforeRepair {
+      appliedByteCount += byteCountBeforeRepair
+      return
+    }
     retryByteCount = appliedByteCount + threshold / 4
   }
 

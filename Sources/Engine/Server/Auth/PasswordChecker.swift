@@ -81,7 +81,8 @@ struct PasswordChecker: Sendable {
         continue
       }
       if let token = rememberedToken(for: attempt) { return finish(attempt, token, now: now) }
-      let (name, secret) = (attempt.login.name, attempt.login.secret)
+      let name = attempt.login.name
+      let secret = attempt.login.secret
       current = (attempt, attempt.salt.derivation(user: name, password: secret))
     }
     guard let token = current?.derivation.advance(&budget), let attempt = current.take()?.attempt

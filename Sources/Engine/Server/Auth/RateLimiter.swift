@@ -47,7 +47,8 @@ struct RateLimiter: Sendable {
   /// Charges a request that the allowance doesn't cover, or returns `false` if it doesn't fit in
   /// the overdraft.
   mutating func overdraw(_ cost: Cost, _ limits: RateLimits, now: Instant) -> Bool {
-    var (charged, ceiling) = (overdraft, Account())
+    var charged = overdraft
+    var ceiling = Account()
     charged.charge(cost, limits, now: now.nanoseconds)
     ceiling.charge(Self.overdraftMargin, limits, now: now.nanoseconds + Self.burst)
     guard charged.requests <= ceiling.requests, charged.bytes <= ceiling.bytes else { return false }

@@ -36,7 +36,9 @@ struct RejectionThrottle: Sendable {
     group.address = nil
     if countRepeat(of: group) { return nil }
     if recent.count >= 2 * Self.maxDistinctRejections {
-      (group.action, group.actor, group.reason) = ("other", .nobody, nil)
+      group.action = "other"
+      group.actor = .nobody
+      group.reason = nil
       if countRepeat(of: group) { return nil }
     }
     recent.append((group, 1))

@@ -111,7 +111,8 @@ extension Server {
   mutating func finishBootstrapIfMember() {
     guard hasBootstrapState, !replica.consensus.membership.members.isEmpty else { return }
     let client = bootstrap?.forwardedRequest?.client
-    (bootstrap, hasBootstrapState) = (nil, false)
+    bootstrap = nil
+    hasBootstrapState = false
     replica.admission.isBootstrapping = false
     log(.info, "the cluster's identity is \(identity)")
     if let client { sendReply(existingClusterReply.encoded().span, to: client) }

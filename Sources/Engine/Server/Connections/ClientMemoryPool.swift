@@ -33,8 +33,8 @@ struct MemoryCharge: Equatable, Sendable {
 /// its *allowance*, count as state too, but are never refused.
 ///
 /// *Buffers* beyond the allowance wait instead. While they fill their part of the pool, a
-/// connection that needs more must wait for a *buffer loan*, unless its user holds few of them. Only
-/// a few loans exist at a time, which keeps memory bounded and lets large requests finish.
+/// connection that needs more must wait for a *buffer loan*, unless its user holds few of them.
+/// Only a few loans exist at a time, which keeps memory bounded and lets large requests finish.
 struct ClientMemoryPool: Sendable {
   struct User: Hashable, Sendable {
     let id: UInt64
@@ -86,9 +86,12 @@ struct ClientMemoryPool: Sendable {
   private var ordinaryConnectionCount = 0
 
   init(_ settings: ServerSettings) {
-    (byteLimit, allowance) = (settings.maxClientBufferBytes, settings.clientAllowanceBytes)
-    (backlogByteCount, maxBufferLoans) = (settings.requestBacklogBytes, settings.maxBufferLoans)
-    (stateByteLimit, userCeiling) = (settings.maxClientStateBytes, settings.maxUserStateBytes)
+    byteLimit = settings.maxClientBufferBytes
+    allowance = settings.clientAllowanceBytes
+    backlogByteCount = settings.requestBacklogBytes
+    maxBufferLoans = settings.maxBufferLoans
+    stateByteLimit = settings.maxClientStateBytes
+    userCeiling = settings.maxUserStateBytes
   }
 
   // MARK: Charges
@@ -143,7 +146,10 @@ struct ClientMemoryPool: Sendable {
     let rest = MemoryCharge(account: charge.account, bufferByteCount: byteCount)
     update(from: charge, to: rest)
     orphanedByteCount += byteCount
-    guard byteCount == 0 else { return orphanedCharges[id] = rest }
+    guard byteCount == 0 else {
+      orphanedCharges[id] = rest
+      return
+    }
     orphanedCharges[id] = nil
     // A dictionary keeps its capacity, which nobody would be charged for.
     if orphanedCharges.isEmpty { orphanedCharges = [:] }
@@ -207,7 +213,8 @@ struct ClientMemoryPool: Sendable {
   /// take all that is left, and a sixteenth of the limit in any case.
   func freeStateByteCount(of id: AccountID) -> Int {
     guard id.isUser else { return .max }
-    let (free, used) = (stateByteLimit - stateByteCount, stateByteCount(of: id))
+    let free = stateByteLimit - stateByteCount
+    let used = stateByteCount(of: id)
     guard !isAdmin(id) else { return max(free, stateByteLimit / 16 - used) }
     let ceiling = userCeiling + accounts[id.index].connectionCount * Self.ceilingPerConnection
     return min((3 * free - used) / 4, ceiling - used)

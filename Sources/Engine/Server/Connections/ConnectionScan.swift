@@ -24,7 +24,8 @@ struct ConnectionScan: Sendable {
   /// Returns the connections in the next `slotCount` slots of the table.
   mutating func next(_ slotCount: Int, in table: ConnectionTable) -> [ConnectionID] {
     let slots = nextSlot..<min(nextSlot + slotCount, table.slotCount)
-    (nextSlot, isFinished) = (slots.upperBound, slots.upperBound == table.slotCount)
+    nextSlot = slots.upperBound
+    isFinished = slots.upperBound == table.slotCount
     return table.ids(in: slots)
   }
 }

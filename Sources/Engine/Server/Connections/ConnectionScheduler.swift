@@ -66,7 +66,8 @@ struct ConnectionScheduler: Sendable {
   private var closeCount = 0
 
   init(_ settings: ServerSettings) {
-    (inputLimit, memberBytesPerTurn) = (settings.turnBudget, settings.memberBytesPerTurn)
+    inputLimit = settings.turnBudget
+    memberBytesPerTurn = settings.memberBytesPerTurn
   }
 
   /// The work after which a client must wait for the next turn.
@@ -87,7 +88,10 @@ struct ConnectionScheduler: Sendable {
   mutating func beginTurn() {
     turn += 1
     endVisit()
-    (spent, memberByteCount, visitCount, closeCount) = (0, 0, 0, 0)
+    spent = 0
+    memberByteCount = 0
+    visitCount = 0
+    closeCount = 0
     for id in postponedMembers { members.append(id) }
     for account in servedAccounts { waitingAccounts.append(account) }
     postponedMembers.clear()

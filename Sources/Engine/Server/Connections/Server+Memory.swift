@@ -34,7 +34,8 @@ extension Server {
   // MARK: Charges
 
   mutating func updateMemoryUsage(of id: ConnectionID) {
-    let (old, new) = (connections[id].charge, applyInjectedBug(to: measureCharge(of: id), of: id))
+    let old = connections[id].charge
+    let new = applyInjectedBug(to: measureCharge(of: id), of: id)
     guard new != old else { return }
     memory.update(from: old, to: new)
     connections[id].charge = new
@@ -114,7 +115,8 @@ extension Server {
 
   /// Changes the memory for the users' state and for unauthenticated connections, in bytes.
   package mutating func setClientMemoryLimits(state: Int, unauthenticated: Int) {
-    (settings.maxClientStateBytes, settings.maxUnauthenticatedBytes) = (state, unauthenticated)
+    settings.maxClientStateBytes = state
+    settings.maxUnauthenticatedBytes = unauthenticated
     memory.stateByteLimit = state
   }
 

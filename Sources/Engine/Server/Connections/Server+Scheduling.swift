@@ -88,7 +88,10 @@ extension Server {
       connections[id].flow.isReadable || connections[id].flow.hasReachedEnd
         || connections[id].flow.hasBufferedInput || connections[id].codec.isTranslated
         || !connections[id].flow.deferredQueries.isEmpty
-    else { return connections[id].activity.isReadPaused = false }
+    else {
+      connections[id].activity.isReadPaused = false
+      return
+    }
     let isPaused = connections[id].flow.hasBufferedInput && !acceptsRequests(id)
     if isPaused, !connections[id].activity.isReadPaused { metrics.increment(\.readPauses) }
     connections[id].activity.isReadPaused = isPaused

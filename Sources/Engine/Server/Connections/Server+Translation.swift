@@ -130,7 +130,8 @@ extension Server {
     to ticket: ClientTicket,
     canRunCodec: Bool
   ) {
-    let (id, error) = (ConnectionID(token: ticket.connection), ErrorCode(in: reply))
+    let id = ConnectionID(token: ticket.connection)
+    let error = ErrorCode(in: reply)
     if let error, case let code = replacement(for: error, of: ticket), code != error {
       return handleReply(Failure(code).encoded().span, to: ticket, canRunCodec: canRunCodec)
     }

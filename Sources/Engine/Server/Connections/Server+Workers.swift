@@ -62,7 +62,8 @@ extension Server {
     let keyCount = replica.state.read(bytes.span, by: .owner, into: &reply)
     scheduler.charge(keyCount * WorkBudget.keyCost + reply.count)
     guard case .page(let page)? = try? Reply(decodingAll: reply) else {
-      return context.mirroredKeys = []
+      context.mirroredKeys = []
+      return
     }
     context.mirroredKeys = page.entries
   }

@@ -68,7 +68,8 @@ struct ClusterStatusCollector: Sendable {
   mutating func finish(localStatus: NodeStatus, now: Instant) {
     pendingMembers = nil
     deadline = .distantFuture
-    let (id, nodes) = (localStatus.node, responses + [localStatus])
+    let id = localStatus.node
+    let nodes = responses + [localStatus]
     results.full = ClusterStatus(responder: id, nodes: nodes).encoded()
     results.masked = ClusterStatus(responder: id, nodes: nodes.map(\.maskingIncarnations)).encoded()
     resultExpiresAt = now.advanced(by: Self.cacheTTL)

@@ -104,7 +104,8 @@ package struct NodeMetrics: Sendable {
       var contact = contacts[index]
       defer { contacts[index] = contact }
       guard members.contains(contact.member) else {
-        (contact.expectedSince, contact.isUnreachable) = (nil, false)
+        contact.expectedSince = nil
+        contact.isUnreachable = false
         continue
       }
       contact.expectedSince = contact.expectedSince ?? now
@@ -182,7 +183,8 @@ package struct NodeMetrics: Sendable {
     sample.syncMicroseconds = microseconds(recent(.diskSync).quantile(permille: 500))
     if samples.count == NodeSample.maxCount { samples.removeFirst() }
     samples.append((now, sample))
-    (sampledDurations, errorsSinceSample) = (durations, 0)
+    sampledDurations = durations
+    errorsSinceSample = 0
     // Advance by a fixed interval so that irregular turns don't make the sample times drift.
     let next = sampledAt.advanced(byNanoseconds: NodeSample.intervalNanoseconds)
     sampledAt = now.nanoseconds(since: next) < NodeSample.intervalNanoseconds ? next : now

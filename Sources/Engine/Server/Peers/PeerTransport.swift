@@ -205,7 +205,8 @@ struct PeerTransport: Sendable {
   /// Returns `nil` if `id` isn't part of a link.
   mutating func didLose(_ id: ConnectionID, because reason: String?, now: Instant) -> Loss? {
     guard let (index, lane) = locate(id) else { return nil }
-    let (member, address) = (links[index].member, links[index].address(for: lane))
+    let member = links[index].member
+    let address = links[index].address(for: lane)
     let wasOpen = links[index][lane].isOpen
     links[index][lane].didFail(now: now)
     if lane == .bulk { return .bulk(member) }

@@ -75,7 +75,8 @@ extension ReplicatedMachine {
   ///
   /// This encodes the entire state, so don't call it on the event loop.
   package func hashOfParts() -> UInt64 {
-    var (parts, hash) = (makeParts(), UInt64(0))
+    var parts = makeParts()
+    var hash = UInt64(0)
     // Members with equal states fail at different parts, so the error is their only common result.
     do {
       while let part = try parts.next() {

@@ -81,7 +81,8 @@ extension ReplicatedState {
   /// Applies a command, notifies the observer, and returns the reply and the measured work.
   private mutating func run(_ command: MachineCommand) -> (reply: MachineReply, work: Int) {
     var context = MachineContext(index: appliedIndex, time: time, version: level.machine)
-    (context.writerVersion, context.offset) = (command.writerVersion, requestOffset)
+    context.writerVersion = command.writerVersion
+    context.offset = requestOffset
     let observer = machine?.observer
     observer?.willApply(at: context.position)
     guard let reply = machine?.apply(command.bytes, at: context) else {

@@ -57,7 +57,8 @@ extension ReplicatedState {
       let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
       guard count > 0 else { return }
       record.subjects = [range.start] + (range.end.map { [$0] } ?? [])
-      (record.revision, record.count) = (keyspace.pendingRevision, count)
+      record.revision = keyspace.pendingRevision
+      record.count = count
     } else if keyspace.changes.nextPosition > audit.firstChange {
       // Ranges can change more keys than are worth listing.
       let changes = audit.firstChange..<keyspace.changes.nextPosition

@@ -63,7 +63,9 @@ struct Permissions: Sendable {
   private(set) var limits: [UserRule.Limit: UInt64] = [:]
 
   init(_ rules: [UserRule] = []) {
-    var (reads, writes, locks): ([[UInt8]], [[UInt8]], [[UInt8]]) = ([], [], [])
+    var reads: [[UInt8]] = []
+    var writes: [[UInt8]] = []
+    var locks: [[UInt8]] = []
     for rule in rules {
       switch rule {
       case .read(let prefix): reads.append(prefix)
@@ -71,7 +73,9 @@ struct Permissions: Sendable {
       case .lock(let prefix): locks.append(prefix)
       case .monitor: canMonitor = true
       // A client needs the status to choose a node, and a backup reveals more than that anyway.
-      case .backup: (canBackUp, canMonitor) = (true, true)
+      case .backup:
+        canBackUp = true
+        canMonitor = true
       case .machine: canUseMachine = true
       case .admin: isAdmin = true
       case .limit(let kind, let value): limits[kind] = min(limits[kind] ?? value, value)

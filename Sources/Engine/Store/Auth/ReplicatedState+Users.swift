@@ -177,7 +177,8 @@ extension ReplicatedState {
   ///
   /// Tokens are omitted, because a role can be a user with tokens of its own.
   func reportRoles(of credential: Credential, into output: inout [UInt8]) {
-    var (list, byteCount): ([UserInfo], Int) = ([], 0)
+    var list: [UserInfo] = []
+    var byteCount = 0
     if let caller = users.userIndex(of: credential, at: time.rawValue) {
       for index in [caller] + users.users[caller].inheritedRoles
       where byteCount < limits.pageBytes {
@@ -190,7 +191,8 @@ extension ReplicatedState {
   }
 
   func listUsers(after name: [UInt8], _ limit: UInt32, into output: inout [UInt8]) {
-    var (list, byteCount): ([UserInfo], Int) = ([], 0)
+    var list: [UserInfo] = []
+    var byteCount = 0
     for index in users.indexes(after: name).prefix(min(Int(limit), limits.maxListItems))
     where byteCount < limits.pageBytes {
       let info = describe(users.users[index], at: displayTime)

@@ -201,7 +201,8 @@ struct UserTable: Sendable {
   /// Returns the user's per-node rate limits, or `nil` if there are none.
   func rateLimits(of index: Int) -> RateLimits? {
     guard hasRateLimits else { return nil }
-    let (requests, bytes) = (limit(.requests, of: index), limit(.bytes, of: index))
+    let requests = limit(.requests, of: index)
+    let bytes = limit(.bytes, of: index)
     guard requests != nil || bytes != nil else { return nil }
     return RateLimits(user: users[index].id, requests: requests, bytes: bytes)
   }
@@ -400,7 +401,8 @@ struct UserTable: Sendable {
     if edit.user.tokens.count >= CommandLimits.maxTokensPerUser { edit.user.tokens.removeFirst() }
     // Find an unused label, because enabling auth earlier may already have added a token.
     let usedLabels = Set(edit.user.tokens.map(\.label))
-    var (label, suffix) = (Array("initial".utf8), 1)
+    var label = Array("initial".utf8)
+    var suffix = 1
     while usedLabels.contains(label) {
       suffix += 1
       label = Array("initial-\(suffix)".utf8)
@@ -414,7 +416,8 @@ struct UserTable: Sendable {
 
   /// Stores an edited user and updates the indexes.
   private mutating func commit(_ edit: Edit) {
-    let (index, user) = (edit.index, edit.user)
+    let index = edit.index
+    let user = edit.user
     byteCount += growth(from: edit)
     if index == users.count {
       users.append(Self.vacancy)
@@ -438,20 +441,26 @@ struct UserTable: Sendable {
   mutating func denyAccess(reservingIDsThrough userID: UInt64, at index: UInt64) {
     let lastID = max(lastUserID, userID)
     self = UserTable()
-    (isAuthEnabled, lastUserID, lastChangeIndex) = (true, lastID, max(index, 1))
+    isAuthEnabled = true
+    lastUserID = lastID
+    lastChangeIndex = max(index, 1)
   }
 
   /// Enables authentication in an unused table, with an admin who has only a client certificate.
   mutating func createFirstAdmin() {
     precondition(isUnused, "the user table is in use")
     var user = User(id: 1, name: Array(Credential.adminName.utf8))
-    (user.rules, user.permissions) = ([.admin], Permissions([.admin]))
+    user.rules = [.admin]
+    user.permissions = Permissions([.admin])
     commit(Edit(index: 0, user: user))
     enableAuthInNewCluster()
   }
 
   /// Enables authentication before the first log entry, even if no admin has a token.
-  mutating func enableAuthInNewCluster() { (isAuthEnabled, lastChangeIndex) = (true, 1) }
+  mutating func enableAuthInNewCluster() {
+    isAuthEnabled = true
+    lastChangeIndex = 1
+  }
 
   private mutating func rebuildCredentials() {
     credentials = CredentialIndex(indexesByName.flatMap { users[$0].credentialEntries(at: $0) })

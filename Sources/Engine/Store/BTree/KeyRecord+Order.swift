@@ -15,15 +15,18 @@ extension KeyRecord {
       unsafe right.withUnsafeBytes { right in
         var offset = 0
         while offset + 8 <= commonLength {
-          let (first, second) = unsafe (
-            UInt64(bigEndian: left.loadUnaligned(fromByteOffset: offset, as: UInt64.self)),
-            UInt64(bigEndian: right.loadUnaligned(fromByteOffset: offset, as: UInt64.self))
+          let first = unsafe UInt64(
+            bigEndian: left.loadUnaligned(fromByteOffset: offset, as: UInt64.self)
+          )
+          let second = unsafe UInt64(
+            bigEndian: right.loadUnaligned(fromByteOffset: offset, as: UInt64.self)
           )
           guard first == second else { return first < second ? -1 : 1 }
           offset += 8
         }
         while offset < commonLength {
-          let (first, second) = unsafe (left[offset], right[offset])
+          let first = unsafe left[offset]
+          let second = unsafe right[offset]
           guard first == second else { return first < second ? -1 : 1 }
           offset += 1
         }

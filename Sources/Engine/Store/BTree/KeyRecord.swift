@@ -179,7 +179,8 @@ import RoostBase
   /// Appends the record in the `KeyValue` wire format.
   func encode(into output: inout [UInt8], withValue: Bool = true) {
     let byteCount = encodedByteCount(withValue: withValue)
-    let (keyEnd, valueCount) = (2 + keyByteCount, withValue ? valueByteCount : 0)
+    let keyEnd = 2 + keyByteCount
+    let valueCount = withValue ? valueByteCount : 0
     let counters = (
       created.littleEndian, modified.littleEndian, version.littleEndian, lease.littleEndian
     )

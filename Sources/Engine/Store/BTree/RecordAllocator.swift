@@ -339,7 +339,8 @@ import Synchronization
     }
     let offset = unsafe start - UnsafeMutableRawPointer(segment) - Self.headerByteCount
     let slotIndex = Int(UInt32(offset) / UInt32(byteCount))
-    let (word, bit) = (slotIndex >> 6, UInt64(1) << UInt64(slotIndex & 63))
+    let word = slotIndex >> 6
+    let bit = UInt64(1) << UInt64(slotIndex & 63)
     precondition(unsafe segment.pointee.freeBitmap[word] & bit == 0, "double free of a record")
     unsafe segment.pointee.freeBitmap[word] |= bit
     unsafe segment.pointee.firstFreeWord = min(segment.pointee.firstFreeWord, UInt32(word))
@@ -420,7 +421,8 @@ import Synchronization
     if isShared {
       freeSlotByteCount -= Int(unsafe segment.pointee.slotCount * segment.pointee.slotByteCount)
     }
-    let (previous, next) = unsafe (segment.pointee.previous, segment.pointee.next)
+    let previous = unsafe segment.pointee.previous
+    let next = unsafe segment.pointee.next
     if let previous = unsafe previous {
       unsafe previous.pointee.next = next
     } else {
@@ -466,7 +468,8 @@ import Synchronization
 
   /// Removes a segment from the open list for its size class.
   private func removeFromOpenList(_ segment: UnsafeMutablePointer<Segment>, _ sizeClass: Int) {
-    let (previous, next) = unsafe (segment.pointee.previousOpen, segment.pointee.nextOpen)
+    let previous = unsafe segment.pointee.previousOpen
+    let next = unsafe segment.pointee.nextOpen
     if let previous = unsafe previous {
       unsafe previous.pointee.nextOpen = next
     } else {

@@ -70,7 +70,10 @@ struct RecordTree: Sendable {
   ///
   /// Previously obtained records remain valid.
   mutating func takeAll() -> RecordStream {
-    defer { (root, count) = (nil, 0) }
+    defer {
+      root = nil
+      count = 0
+    }
     return RecordStream(root, in: allocator)
   }
 
@@ -468,7 +471,8 @@ extension RecordTree {
 
   /// Merges an underfull child with its right or left sibling, if both fit in one node.
   private static func merge(around index: Int, in node: RecordTreeNode) {
-    let (count, maxCount) = (node.child(at: index).count, node.child(at: index).maxCount)
+    let count = node.child(at: index).count
+    let maxCount = node.child(at: index).maxCount
     // Leave headroom for future inserts, but always merge an empty child.
     let limit = count == 0 ? maxCount : maxCount * 3 / 4
     let fits = { (other: Int) in
@@ -512,7 +516,8 @@ extension RecordTree {
   ) -> Bool {
     guard !bounds.liveOnly || node.liveCount > 0 else { return true }
     guard !node.isLeaf else {
-      var (slots, visitedCount) = (bounds.slots(in: node), 0)
+      var slots = bounds.slots(in: node)
+      var visitedCount = 0
       while slots != 0 {
         if visitedCount % 8 == 0 { node.touch(slots) }
         guard body(node.record(at: slots.trailingZeroBitCount)) else { return false }

@@ -264,7 +264,8 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
   /// overlap.
   func touch(_ slots: UInt64) {
     precondition(isLeaf && slots >> count == 0, "record slots out of bounds")
-    var (remaining, sum) = (slots, 0)
+    var remaining = slots
+    var sum = 0
     for _ in 0..<8 where remaining != 0 {
       // SAFETY: The precondition checks the node kind and the slots.
       sum &+= unsafe records[remaining.trailingZeroBitCount].byteCount

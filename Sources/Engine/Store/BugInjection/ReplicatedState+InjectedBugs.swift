@@ -172,7 +172,8 @@ extension ReplicatedState {
     if case .operation = command {
       if injectedBug == .deleteRejectedAtQuota { try requireStorageSpace(for: caller.principal) }
       if injectedBug == .quotaIgnored {
-        (suspendedSettings, settings) = (settings, ClusterSettings())
+        suspendedSettings = settings
+        settings = ClusterSettings()
       }
     }
     do throws(Failure) {
@@ -326,7 +327,8 @@ extension ReplicatedState {
     }
     guard let firstKey else { return query }
     var narrowedQuery = RangeQuery(KeyRange(from: firstKey + [0], to: query.range.end))
-    (narrowedQuery.revision, narrowedQuery.changeCount) = (query.revision, query.changeCount)
+    narrowedQuery.revision = query.revision
+    narrowedQuery.changeCount = query.changeCount
     narrowedQuery.countOnly = true
     narrowedQuery.filter = query.filter
     return narrowedQuery

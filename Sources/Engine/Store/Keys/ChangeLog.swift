@@ -89,9 +89,9 @@ struct ChangeLog: Sendable {
     _ body: (UnsafePointer<KeyChange>) -> Result
   ) -> Result {
     precondition(position >= firstPosition && position < nextPosition, "position out of range")
-    let (group, chunk, index) = (
-      group(of: position), chunk(of: position), offset(of: position)
-    )
+    let group = group(of: position)
+    let chunk = chunk(of: position)
+    let index = offset(of: position)
     // SAFETY: A retained position maps to valid indices, and the log isn't mutated during the call.
     return unsafe groups.withUnsafeBufferPointer { groups in
       unsafe groups[group].withUnsafeBufferPointer { chunks in
@@ -194,7 +194,9 @@ struct ChangeLog: Sendable {
   /// Updates the references to a change's previous record after that record is relocated.
   mutating func replacePrevious(at position: UInt64, with record: KeyRecord) {
     precondition(position >= firstPosition && position < nextPosition, "position out of range")
-    let (group, chunk, index) = (group(of: position), chunk(of: position), offset(of: position))
+    let group = group(of: position)
+    let chunk = chunk(of: position)
+    let index = offset(of: position)
     groups[group][chunk][index].previous = record
     if record.position >= firstPosition { replaceRecord(at: record.position, with: record) }
   }
@@ -224,7 +226,8 @@ struct ChangeLog: Sendable {
   /// Removes and returns the oldest change, freeing its chunk if no changes remain in it.
   mutating func removeFirst() -> KeyChange {
     precondition(nextPosition > firstPosition, "change log is empty")
-    let (group, chunk) = (group(of: firstPosition), chunk(of: firstPosition))
+    let group = group(of: firstPosition)
+    let chunk = chunk(of: firstPosition)
     let change = groups[group][chunk][offset(of: firstPosition)]
     firstPosition += 1
     guard offset(of: firstPosition) == 0 else { return change }
@@ -244,7 +247,9 @@ struct ChangeLog: Sendable {
   /// Only a malformed snapshot gives a record two owners, which would cause a double free.
   mutating func takeOwnership(ofRecordAt position: UInt64) -> Bool {
     precondition(position >= firstPosition && position < nextPosition, "position out of range")
-    let (group, chunk, index) = (group(of: position), chunk(of: position), offset(of: position))
+    let group = group(of: position)
+    let chunk = chunk(of: position)
+    let index = offset(of: position)
     guard !groups[group][chunk][index].isOwned else { return false }
     groups[group][chunk][index].isOwned = true
     return true
@@ -283,7 +288,8 @@ extension ChangeLog {
     let (depth, jump) = link(of: previous)
     change.depth = depth &+ 1
     guard !Self.jumpsToParent(change.depth) else {
-      return change.jump = UInt32(exactly: nextPosition - previous) ?? 0
+      change.jump = UInt32(exactly: nextPosition - previous) ?? 0
+      return
     }
     guard let middle = target(ofJump: jump, from: previous),
       let destination = target(ofJump: link(of: middle).jump, from: middle)

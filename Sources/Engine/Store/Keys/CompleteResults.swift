@@ -103,7 +103,8 @@ extension ReplicatedState {
     _ context: inout ExecutionContext,
     to output: inout [UInt8]
   ) -> Bool {
-    let (start, capacity) = (output.count, context.inlineCapacity(of: output))
+    let start = output.count
+    let capacity = context.inlineCapacity(of: output)
     guard capacity > 0, context.allowance.canScan else { return false }
     var query = requested
     query.byteLimit = UInt32(clamping: capacity)
@@ -164,7 +165,8 @@ extension ReplicatedState {
     }
     defer { context.results = results }
     for record in keyspace.replacedRecords[results.replacedCount...] {
-      let (index, key) = (record.position - keyspace.transactionChanges.lowerBound, record.key)
+      let index = record.position - keyspace.transactionChanges.lowerBound
+      let key = record.key
       guard index < results.changeCount, results.savedChanges.insert(index).inserted,
         permits(.read(KeyRange(from: key, to: key + [0])), context.caller.principal)
       else { continue }

@@ -39,7 +39,8 @@ package struct Defragmenter: Sendable {
   /// Takes a step, unless it already took one at this time or `state` is busy with an entry.
   package mutating func step(on state: inout ReplicatedState, isBusy: Bool, now: Instant) {
     guard now > lastStepTime else { return }
-    (lastStepTime, hasWork) = (now, false)
+    lastStepTime = now
+    hasWork = false
     peakFootprint = max(peakFootprint, state.footprint)
     guard !isBusy else { return }
     if phase != .idle { advance(on: &state) }
@@ -51,13 +52,18 @@ package struct Defragmenter: Sendable {
 
   /// Abandons the current pass, because the state has been replaced.
   package mutating func reset() {
-    (phase, baselineByteCounts, hasWork) = (.idle, InlineArray(repeating: 0), false)
+    phase = .idle
+    baselineByteCounts = InlineArray(repeating: 0)
+    hasWork = false
   }
 
   /// Continues the pass over ``tree``, or begins one if it is worthwhile.
   private mutating func advance(on state: inout ReplicatedState) {
     guard let allocator = state[tree].exclusiveAllocator() else { return }
-    guard !allocator.reclaimReleasedRecords() else { return hasWork = true }
+    guard !allocator.reclaimReleasedRecords() else {
+      hasWork = true
+      return
+    }
     switch phase {
     case .idle:
       let unused = allocator.unusedByteCount
@@ -78,7 +84,10 @@ package struct Defragmenter: Sendable {
       }
       phase = next.map { .movingKeys(from: $0) } ?? .idle
     }
-    guard case .idle = phase else { return hasWork = true }
+    guard case .idle = phase else {
+      hasWork = true
+      return
+    }
     allocator.endDefragmentation()
     // Another pass can free the memory of the history that expired during this one.
     let expiredByteCount = Int(peakFootprint - state.footprint)
@@ -138,8 +147,10 @@ extension RecordTree {
     count: Int,
     in allocator: RecordAllocator
   ) -> (moved: [KeyRecord], nextKey: [UInt8]?) {
-    var (keys, moved) = ([[UInt8]](), [KeyRecord]())
-    var (remainingCount, nextKey): (Int, [UInt8]?) = (count, nil)
+    var keys = [[UInt8]]()
+    var moved = [KeyRecord]()
+    var remainingCount = count
+    var nextKey: [UInt8]?
     visit(from: start.span, to: nil) { record in
       guard remainingCount > 0 else {
         nextKey = record.key

@@ -37,7 +37,8 @@ struct ExecutionContext: Sendable {
   mutating func begin(_ transaction: TransactionOperation, replyingTo output: inout [UInt8]) {
     var frame = TransactionFrame(transaction: transaction, replyStart: output.count)
     if let succeeded = etcd?.takeOutcome() {
-      (frame.succeeded, frame.nextCompare) = (succeeded, transaction.compares.count)
+      frame.succeeded = succeeded
+      frame.nextCompare = transaction.compares.count
     }
     frames.append(frame)
     ReplyWriter.reserveTransaction(in: &output)

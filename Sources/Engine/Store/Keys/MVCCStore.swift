@@ -269,7 +269,8 @@ struct MVCCStore: Sendable {
 
   /// Updates ``attachments`` when a key's lease or session changes.
   private mutating func reattach(from old: KeyRecord?, to new: KeyRecord?) {
-    let (oldLease, newLease) = (old?.lease ?? 0, new?.lease ?? 0)
+    let oldLease = old?.lease ?? 0
+    let newLease = new?.lease ?? 0
     guard oldLease != newLease else { return }
     if oldLease != 0, let old {
       let key = Self.attachmentKey(oldLease, old.key)
@@ -425,7 +426,9 @@ extension MVCCStore {
   /// The tombstones stay in the tree, so the encoder must skip them.
   mutating func releaseHistory() {
     changes = ChangeLog(startingAt: changes.nextPosition)
-    (oldestRevision, compactedRevision, historyBytes) = (revision, 0, 0)
+    oldestRevision = revision
+    compactedRevision = 0
+    historyBytes = 0
     holds = HistoryHolds()
   }
 

@@ -190,7 +190,8 @@ extension ReplicatedState {
     _ execution: inout Execution,
     into output: inout [UInt8]
   ) {
-    let (writtenBytes, replyEnd) = (keyspace.totalWrittenBytes, output.count)
+    let writtenBytes = keyspace.totalWrittenBytes
+    let replyEnd = output.count
     defer {
       execution.context.work.charge(bytes: Int(keyspace.totalWrittenBytes &- writtenBytes))
       execution.context.work.charge(bytes: max(output.count - replyEnd, 0))

@@ -167,7 +167,8 @@ extension ReplicatedState {
     context.work.charge(keys: 4 * removed.count + 1)
     if cursor.count < cursor.deleteCount, removed.count == batchCount, let last = removed.last {
       cursor.nextKey = last.key + [0]
-      return context.cursor = cursor
+      context.cursor = cursor
+      return
     }
     let hasMore = cursor.count < cursor.liveCount
     appendDeleteReply(count: cursor.count, cursor.previous, hasMore: hasMore, to: &output)
@@ -332,7 +333,9 @@ extension ReplicatedState {
     _ context: inout ExecutionContext
   ) throws(Failure) -> Bool {
     let cursor = context.cursor.take() ?? RangeCursor(nextKey: range.start)
-    var (count, allMatch, isComplete) = (cursor.count, true, true)
+    var count = cursor.count
+    var allMatch = true
+    var isComplete = true
     keyspace.tree.visit(from: cursor.nextKey.span, to: range.end, liveOnly: true) { record in
       guard count < cursor.count + keysPerStep else {
         context.cursor = RangeCursor(nextKey: record.key, count: count)

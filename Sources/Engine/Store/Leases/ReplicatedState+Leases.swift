@@ -135,7 +135,8 @@ extension ReplicatedState {
     let context = ExecutionContext(caller: caller, maxKeys: 0)
     var execution = makeExecution(of: .revokeLease(id: id), in: context)
     guard keyCount(of: id) < keysPerStep else {
-      return pendingOperation = PendingOperation(execution: execution, range: nil, canPause: true)
+      pendingOperation = PendingOperation(execution: execution, range: nil, canPause: true)
+      return
     }
     while !advance(&execution, into: &output.replyBytes) {}
     commandWork.charge(bytes: execution.context.work.spent)
@@ -221,7 +222,8 @@ extension ReplicatedState {
   ///
   /// Skipping a lease of an existing user is cheap, so 16 of them count as one step.
   mutating func sweepLeases(from start: Int) {
-    var (next, unitsLeft) = (start, 16 * max(stepsLeft, 1))
+    var next = start
+    var unitsLeft = 16 * max(stepsLeft, 1)
     defer { stepsLeft = max(unitsLeft, 0) / 16 }
     while let slot = leases.slots.firstUsed(from: next).map({ UInt32($0) }) {
       guard unitsLeft > 0 else {

@@ -150,7 +150,7 @@ extension ReplicatedState {
     if skippedCount >= ClaimCursors.minSkippedCount {
       locks.claimCursors.store(cursor, for: prefix)
     }
-    // The limit and the charge are those of a search without a cursor, which every member agrees on.
+    // The limit and charge are those of a search without a cursor, which every member agrees on.
     let count = keyspace.tree.liveCount(from: start.span, to: candidate.map { $0 + [0] } ?? end)
     stepsLeft -= min(count, limits.claimKeys) / 4
     guard count <= limits.claimKeys else { return nil }

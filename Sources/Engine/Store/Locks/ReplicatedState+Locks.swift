@@ -169,7 +169,8 @@ extension ReplicatedState {
       throw Failure(.sessionRequired)
     }
     var holder = caller
-    (holder.slot, holder.session) = (request.sessionSlot, SessionID(request.session))
+    holder.slot = request.sessionSlot
+    holder.session = SessionID(request.session)
     return holder
   }
 
@@ -433,7 +434,8 @@ extension ReplicatedState {
 
   private mutating func unlink(_ requestSlot: UInt32) {
     guard let removed = locks.lockRequests[requestSlot] else { return }
-    let (previous, next) = (removed.previousInSession, removed.nextInSession)
+    let previous = removed.previousInSession
+    let next = removed.nextInSession
     _ = sessions.update(removed.sessionSlot) { session in
       session.lockRequestCount -= 1
       if previous == LockTable.none { session.firstLockRequest = next }

@@ -48,7 +48,8 @@ extension ClusterSettings: WireCodable {
     self.init()
     let count = try input.read(UInt8.self)
     for _ in 0..<(count & 0x7F) {
-      let (setting, value) = (try ClusterSetting(decoding: &input), try input.read(UInt64.self))
+      let setting = try ClusterSetting(decoding: &input)
+      let value = try input.read(UInt64.self)
       guard value <= setting.maxValue else { throw .invalid("value of \(setting.name)") }
       self[setting] = value
     }

@@ -53,7 +53,8 @@ package struct MemoryBudget: Equatable, Sendable {
   /// The message names the amount of memory whose quota holds the state.
   package func shortage(for footprint: UInt64) -> String? {
     guard !fits(footprint) else { return nil }
-    let (size, overhead) = (footprint >> 20 + 1, UInt64(Self.overhead >> 20))
+    let size = footprint >> 20 + 1
+    let overhead = UInt64(Self.overhead >> 20)
     let neededSize = (size * 8 + 2) / 3
     return """
       not enough memory: about \(size) MiB of data and history need a node with \

@@ -20,7 +20,8 @@ struct PeakUsage: Sendable {
   mutating func record(_ usage: UInt64, at now: UInt64, period: UInt64) {
     if now >= periodEnd {
       previous = now - periodEnd < period ? current : (0, 0)
-      (current, periodEnd) = ((0, 0), now.addingSaturating(period))
+      current = (0, 0)
+      periodEnd = now.addingSaturating(period)
     }
     current.peak = max(current.peak, usage)
   }

@@ -81,7 +81,8 @@ struct QuotaLedger: Sendable {
     let added = table.users.indices.filter { table.users[$0].id > lastUser }
     accounts += added.map { Account(user: table.users[$0].id, index: $0) }
       .sorted { $0.user < $1.user }
-    (total, ordinary) = (anonymous, Usage())
+    total = anonymous
+    ordinary = Usage()
     for position in accounts.indices {
       let isAdmin = table.isAdmin(accounts[position].index)
       accounts[position].isAdmin = isAdmin

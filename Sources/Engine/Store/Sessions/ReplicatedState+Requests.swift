@@ -181,7 +181,8 @@ extension ReplicatedState {
       return output.fail(.notAuthenticated)
     }
     let kind = CommandKind(of: command)
-    let (isRenewal, hasFingerprint) = (kind?.traits.isRenewal == true, id.fingerprint != 0)
+    let isRenewal = kind?.traits.isRenewal == true
+    let hasFingerprint = id.fingerprint != 0
     guard !isRenewal || hasFingerprint else { return execute(command, by: caller, into: &output) }
     var key = OneShotKey(id: id, expiry: expiry, user: userID(of: credential))
     // A node with an outdated cluster time chooses an early expiry, which must not shorten the

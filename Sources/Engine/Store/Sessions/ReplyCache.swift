@@ -107,7 +107,8 @@ struct ReplyCache: Sendable {
       return record.encodeForSnapshot(into: &output)
     }
     var cache = ReplyCache()
-    let (key, reply) = (record.key, Failure(.alreadyAcknowledged).encoded())
+    let key = record.key
+    let reply = Failure(.alreadyAcknowledged).encoded()
     cache.insert(reply.span, at: key, fingerprint: record.requestFingerprint)
     withExtendedLifetime(cache) { $0.replies.find(key.span)?.encodeForSnapshot(into: &output) }
   }

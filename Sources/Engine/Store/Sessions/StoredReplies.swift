@@ -72,7 +72,8 @@ struct StoredReplies: Sendable {
     var moved: [UInt8] = []
     moved.reserveCapacity(count + count / 2 + Self.spareByteCount / 2)
     moved.append(contentsOf: bytes.span.extracting(droppingFirst: head))
-    (bytes, head) = (moved, 0)
+    bytes = moved
+    head = 0
   }
 
   private func sequenceNumber(at offset: Int) -> UInt64 { bytes.load(at: offset) }

@@ -130,7 +130,8 @@ extension ReplicatedState {
 
   private mutating func removeOrphanedKeys(_ summary: inout RestoreSummary) {
     for owner in ownersWithoutLiveLease() {
-      let (keyCount, isLease) = (keyspace.tree.liveCount, leases.slot(of: owner) != nil)
+      let keyCount = keyspace.tree.liveCount
+      let isLease = leases.slot(of: owner) != nil
       var isFinished = false
       while !isFinished {
         // Discarding the history between batches bounds the memory that the deletions use.

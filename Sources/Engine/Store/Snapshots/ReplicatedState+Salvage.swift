@@ -57,7 +57,8 @@ extension ReplicatedState {
   ///
   /// This skips cluster time ahead, but doesn't expire leases or shorten lock delays.
   package mutating func expireOneShotRequests() {
-    let (now, skip) = (time.rawValue, limits.maxOneShotTTL.addingSaturating(1))
+    let now = time.rawValue
+    let skip = limits.maxOneShotTTL.addingSaturating(1)
     for slot in 0..<UInt32(locks.locks.slotCount) {
       _ = locks.locks.update(slot) { lock in
         guard lock.lockDelayDeadline > now else { return }

@@ -5,7 +5,8 @@ extension ReplicatedState {
   /// The estimate omits sessions, locks, and the application's state machine.
   package var estimatedSnapshotByteCount: Int {
     // The bytes that a snapshot stores for each record and change, besides keys and values.
-    let (recordOverhead, changeOverhead) = (51, 32)
+    let recordOverhead = 51
+    let changeOverhead = 32
     let changeCount = keyspace.changes.count
     let oldVersions = Int(keyspace.historyBytes) - changeCount * Int(MVCCStore.changeByteCount)
     return Int(keyspace.liveBytes) + Int(keyspace.tree.liveCount) * recordOverhead

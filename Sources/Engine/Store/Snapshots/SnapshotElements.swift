@@ -250,9 +250,9 @@ extension LockQueueEntry: SnapshotElement {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
     requestSlot = try input.read()
     lock = try input.read()
-    let (kind, permits, total) = (
-      try input.read(UInt8.self), try input.read(UInt32.self), try input.read(UInt32.self)
-    )
+    let kind = try input.read(UInt8.self)
+    let permits = try input.read(UInt32.self)
+    let total = try input.read(UInt32.self)
     guard let mode = Acquire.Mode(kind: kind, taken: permits, total: total) else {
       throw .invalid("lock mode")
     }

@@ -217,7 +217,9 @@ extension ReplicatedState {
   package mutating func releaseData() -> ReplicatedState {
     let original = self
     self = ReplicatedState(restoring: SnapshotHeader(of: original))
-    (users, features, machine) = (original.users, original.features, original.machine)
+    users = original.users
+    features = original.features
+    machine = original.machine
     rebuildQuotas()
     return original
   }

@@ -149,7 +149,8 @@ package struct StateEncoder: Sendable {
 
   private mutating func writeRecords(into chunk: inout [UInt8]) -> Bool {
     while chunk.count < runEnd {
-      var (hash, corruption): (UInt64, SnapshotFailure?) = (0, nil)
+      var hash: UInt64 = 0
+      var corruption: SnapshotFailure?
       let hasRecord = records.next { [isBackup] record in
         guard !isBackup || !record.isTombstone else { return }
         if !record.isTombstone { hash = record.hash }
@@ -216,7 +217,8 @@ package struct StateEncoder: Sendable {
   private mutating func writeChanges(into chunk: inout [UInt8]) -> Bool {
     // One sequential pass over the change log is much cheaper than a tree lookup per change.
     if index == 0 { supersededFlags = state.keyspace.changes.supersededFlags }
-    let (first, count) = (state.keyspace.changes.firstPosition, state.keyspace.changes.count)
+    let first = state.keyspace.changes.firstPosition
+    let count = state.keyspace.changes.count
     while index < count, chunk.count < runEnd {
       let change = state.keyspace.changes[first + UInt64(index)]
       // Every version that isn't the newest is the previous version in a later change.

@@ -72,7 +72,8 @@ package struct StateExporter: Sendable {
         return item(for: record, &budget)
       } else if sorter.hasMoreBatches {
         sorter.beginNextBatch()
-        (unscannedRecords, nextSlot) = (allRecords, 0)
+        unscannedRecords = allRecords
+        nextSlot = 0
       } else {
         return finishSection()
       }
@@ -104,7 +105,8 @@ package struct StateExporter: Sendable {
 
   /// Offers the next lease or session to the sorter, or returns `false` if there are no more.
   private mutating func scanSlot(_ budget: inout WorkBudget) -> Bool {
-    let (slot, leaseSlotCount) = (nextSlot, otherState.leases.slots.slotCount)
+    let slot = nextSlot
+    let leaseSlotCount = otherState.leases.slots.slotCount
     guard slot < leaseSlotCount + otherState.sessions.slotCount else { return false }
     nextSlot += 1
     budget.charge(keys: 1)
@@ -178,7 +180,10 @@ private struct BatchSorter: Sendable {
 
   init(capacity: Int) { self.capacity = capacity }
 
-  mutating func beginNextBatch() { (isCollecting, hasMoreBatches) = (true, false) }
+  mutating func beginNextBatch() {
+    isCollecting = true
+    hasMoreBatches = false
+  }
 
   mutating func add(_ entry: Entry, _ budget: inout WorkBudget) {
     if let lastTaken, entry.rank <= lastTaken.rank { return }

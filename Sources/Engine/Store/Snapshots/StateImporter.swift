@@ -110,7 +110,8 @@ package struct StateImporter {
 
   /// Sets the store's current revision, which must be after that of every key so far.
   package mutating func beginLastRevision(_ revision: Revision) {
-    let (tree, start) = (state.keyspace.tree, [UInt8]())
+    let tree = state.keyspace.tree
+    let start = [UInt8]()
     tree.visit(from: start.span, to: nil) { record in
       state.keyspace.updateTotals(forRestored: record)
       return true

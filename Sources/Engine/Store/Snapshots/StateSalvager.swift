@@ -53,7 +53,8 @@ package struct StateSalvager {
   package mutating func add(_ bytes: [UInt8], at offset: Int) throws(WireError) {
     if offset != bufferOffset + buffer.count {
       beginGap()
-      (buffer, bufferOffset) = ([], offset)
+      buffer = []
+      bufferOffset = offset
     }
     buffer += bytes
     try decodeBuffer()

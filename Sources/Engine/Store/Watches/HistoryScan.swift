@@ -103,13 +103,18 @@ struct HistoryScan: Sendable {
     var steps = steps
     while steps > 0, index.count >= minWatcherCount {
       // Replay cancels the watchers that needed the discarded changes.
-      if cursor < changes.firstPosition { (cursor, indexCursor) = (changes.firstPosition, nil) }
+      if cursor < changes.firstPosition {
+        cursor = changes.firstPosition
+        indexCursor = nil
+      }
       if cursor < changes.nextPosition {
         lookUp(changes.key(at: cursor), &steps)
         continue
       }
       guard let start = nextPassStart.take() else { return }
-      (previousPassEnd, cursor, indexCursor) = (cursor, start, nil)
+      previousPassEnd = cursor
+      cursor = start
+      indexCursor = nil
       pass += 1
     }
   }
@@ -129,7 +134,10 @@ struct HistoryScan: Sendable {
       entries[slot] = entry
       indexCursor = RangeIndex.Position(start: entry.range.start, id: slot)
     }
-    if isComplete { (cursor, indexCursor) = (cursor + 1, nil) }
+    if isComplete {
+      cursor += 1
+      indexCursor = nil
+    }
   }
 
   private mutating func record(_ entry: inout Entry, _ slot: Int, _ steps: inout Int) {

@@ -178,7 +178,8 @@ struct RangeIndex: Sendable {
     }
     nodes.update(index) { node in
       (node.left, node.right) = isLeft ? (subtree, other) : (other, subtree)
-      (node.height, node.maxEnd) = (height, maxEnd)
+      node.height = height
+      node.maxEnd = maxEnd
     }
   }
 }

@@ -88,7 +88,8 @@ extension WatchTable {
       ? changes.position(ofRevision: watcher.nextRevision + 1) : changes.nextPosition
     var lookahead = scan.lookahead(of: slot)
     var positions: [UInt64] = []
-    var (byteCount, missCount) = (0, 0)
+    var byteCount = 0
+    var missCount = 0
     while byteCount < fragmentByteCount, missCount < maxMisses, steps > 0 {
       position = min(lookahead.nextCandidate(from: position), end)
       guard position < end else { break }
@@ -194,7 +195,8 @@ extension WatchRequest {
 extension ChangeLog {
   /// Returns the position of the first retained change at or after `revision`.
   func position(ofRevision revision: UInt64) -> UInt64 {
-    var (low, high) = (firstPosition, nextPosition)
+    var low = firstPosition
+    var high = nextPosition
     while low < high {
       let middle = low + (high - low) / 2
       if self[middle].revision < revision { low = middle + 1 } else { high = middle }

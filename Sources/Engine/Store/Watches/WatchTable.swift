@@ -361,7 +361,10 @@ package struct WatchTable: Sendable {
       permissionCheckCursor = 0
     }
     while let groupID = permissionCheckCursor, steps > 0 {
-      guard groupID < groups.idUpperBound else { return permissionCheckCursor = nil }
+      guard groupID < groups.idUpperBound else {
+        permissionCheckCursor = nil
+        return
+      }
       permissionCheckCursor = groupID + 1
       steps -= 1
       guard let group = groups[groupID],
@@ -392,7 +395,10 @@ package struct WatchTable: Sendable {
 
   private mutating func notifyProgress(_ steps: inout Int, into output: inout WatchOutput) {
     while let groupID = progressCursor, steps > 0 {
-      guard groupID < groups.idUpperBound else { return progressCursor = nil }
+      guard groupID < groups.idUpperBound else {
+        progressCursor = nil
+        return
+      }
       progressCursor = groupID + 1
       steps -= 1
       guard let group = groups[groupID], group.request.wantsProgress, hasCapacity(group.connection)

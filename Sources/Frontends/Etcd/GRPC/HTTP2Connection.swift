@@ -193,7 +193,8 @@ package struct HTTP2Connection: Sendable {
     _ context: inout CodecContext,
     _ outbox: inout Outbox
   ) throws(HTTP2Error) -> HTTP2Event? {
-    let (kind, now) = (HTTP2FrameKind(rawValue: header.kind), context.now)
+    let kind = HTTP2FrameKind(rawValue: header.kind)
+    let now = context.now
     switch state {
     case .settings:
       guard kind == .settings, !header.has(HTTP2FrameHeader.Flag.ack) else { throw .protocol }
@@ -261,7 +262,8 @@ package struct HTTP2Connection: Sendable {
     in input: borrowing Span<UInt8>
   ) throws(HTTP2Error) -> Range<Int> {
     guard header.stream != 0 else { throw .protocol }
-    var (start, end) = (payload.lowerBound, payload.upperBound)
+    var start = payload.lowerBound
+    var end = payload.upperBound
     if header.has(HTTP2FrameHeader.Flag.padded) {
       guard start < end else { throw .frameSize }
       end -= Int(input[start])

@@ -44,7 +44,8 @@ package struct MessageBuffer: Sendable {
       return
     }
     bytes.append(contentsOf: data)
-    let (buffered, offset) = (bytes, start)
+    let buffered = bytes
+    let offset = start
     start += try splitMessages(buffered.span.extracting(droppingFirst: offset), body)
     guard 2 * start >= bytes.count else { return }
     bytes = Array(bytes[start...])

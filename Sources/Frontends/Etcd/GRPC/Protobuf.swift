@@ -135,7 +135,10 @@ extension [UInt8] {
     let start = count - 1
     body(&self)
     let length = count - start - 1
-    guard length >= 0x80 else { return self[start] = UInt8(length) }
+    guard length >= 0x80 else {
+      self[start] = UInt8(length)
+      return
+    }
     // The length doesn't fit in the one byte reserved for it, so replace that byte with a varint.
     var bytes: [UInt8] = []
     bytes.append(varint: UInt64(length))

@@ -118,7 +118,8 @@ struct EtcdGateway: HTTPExchange {
 
   private mutating func beginCall(_ request: [JSON], _ turn: inout HTTPTurn) {
     turn.context.budget.charge(jsonBytes: bufferedByteCount)
-    (bufferedByteCount, valueByteCount) = (0, 0)
+    bufferedByteCount = 0
+    valueByteCount = 0
     if let error = EtcdCalls.refusal(of: method, needsLeader: needsLeader, turn.context) {
       return end(error, &turn)
     }

@@ -59,7 +59,9 @@ struct ResponseTranscoder: Sendable {
   }
 
   private static func byteCount(ofWatchResponse fields: [UInt8]) -> Int {
-    var (transcoder, message, json) = (ResponseTranscoder(.watch), [UInt8](), [UInt8]())
+    var transcoder = ResponseTranscoder(.watch)
+    var message = [UInt8]()
+    var json = [UInt8]()
     message.appendMessage { $0 += fields }
     _ = transcoder.transcode(message[...], into: &json)
     return json.count

@@ -3,7 +3,7 @@ import RoostBase
 
 /// The check that no put in a transaction overlaps another write that can run with it.
 ///
-/// The keys of all puts are sorted once. Each write then becomes a range of positions in those keys,
+/// The keys of all puts are sorted once. Each write then becomes a range of positions among them,
 /// so nesting doesn't multiply the number of key comparisons.
 struct DuplicateKeyCheck {
   /// The positions in ``keys`` that a put or a deletion covers.
@@ -73,7 +73,8 @@ struct DuplicateKeyCheck {
   /// The writes must be sorted by their start, with deletions before puts.
   private static func hasConflict(in writes: [Write]) -> Bool {
     // The furthest end so far, and the furthest end among all other operations.
-    var (furthest, otherEnd) = ((end: 0, operation: -1), 0)
+    var furthest = (end: 0, operation: -1)
+    var otherEnd = 0
     for write in writes {
       let isSameOperation = write.operation == furthest.operation
       if write.isPut, write.start < (isSameOperation ? otherEnd : furthest.end) { return true }

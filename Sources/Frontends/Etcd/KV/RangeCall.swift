@@ -69,7 +69,8 @@ struct RangeCall: EtcdCall {
   ) throws(EtcdError) {
     var entry: EncodedPage.Entry?
     let page = try EncodedPage(reply) { entry = $0 }
-    let (header, withValue) = (request.header(at: page.revision, &turn), !request.keysOnly)
+    let header = request.header(at: page.revision, &turn)
+    let withValue = !request.keysOnly
     turn.context.budget.charge(keys: 2)
     turn.respond(sizeHint: 64 + (withValue ? reply.count : request.key.count)) { output in
       header.encode(into: &output)

@@ -46,7 +46,8 @@ struct RangeReader: Sendable {
     if case .deferred(let deferred) = result { return scan.pin(deferred.point) }
     try measure(result.encoded().span, bufferLimit: 0, &turn)
     guard case .page(let page) = result else { return }
-    (countedKeys, uncountedRange) = (page.count, nil)
+    countedKeys = page.count
+    uncountedRange = nil
   }
 
   var heldByteCount: Int {
@@ -128,7 +129,10 @@ struct RangeReader: Sendable {
     // A transaction's inline result can't be read again, so the first page must fit in the window.
     add(entries, spareByteCount: isFirstPage ? .max / 2 : turn.context.spareByteCount, &turn)
     guard scan.isFinished else { return }
-    guard sorter?.finishMeasuringPass() == true else { return scan = scan.restarted() }
+    guard sorter?.finishMeasuringPass() == true else {
+      scan = scan.restarted()
+      return
+    }
     entryByteCount = sorter?.encodedByteCount ?? 0
     guard isFirstPage else { return }
     // A single page is small enough to finish now, and the sorter has kept its values.
@@ -200,7 +204,8 @@ struct RangeReader: Sendable {
       turn.yield()
       return false
     }
-    let (revision, changeCount) = (scan.revision, scan.changeCount)
+    let revision = scan.revision
+    let changeCount = scan.changeCount
     guard let batch = sorter?.nextBatch(at: revision, changeCount: changeCount, &turn) else {
       return false
     }

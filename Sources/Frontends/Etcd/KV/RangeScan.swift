@@ -67,7 +67,8 @@ struct RangeScan: Sendable {
   /// Returns a query for a range in the state that the scan reads.
   func makeQuery(for range: KeyRange) -> RangeQuery {
     var query = RangeQuery(range)
-    (query.revision, query.changeCount) = (revision, changeCount)
+    query.revision = revision
+    query.changeCount = changeCount
     return query
   }
 
@@ -99,7 +100,8 @@ struct RangeScan: Sendable {
   /// Returns a scan that reads the same entries again.
   func restarted() -> RangeScan {
     var scan = self
-    (scan.unreadRange, scan.entryCount) = (keys.range, 0)
+    scan.unreadRange = keys.range
+    scan.entryCount = 0
     return scan
   }
 

@@ -183,12 +183,16 @@ struct RangeSorter: Sendable {
 
   /// Frees the entries of a sorter that has been measured but not read.
   mutating func rewind() {
-    (window, lastConsumed, consumedCount, isRewound) = (Window(), nil, 0, true)
+    window = Window()
+    lastConsumed = nil
+    consumedCount = 0
+    isRewound = true
   }
 
   mutating func beginNextWindow() {
     consumedCount += window.count
-    (window, isRewound) = (Window(), false)
+    window = Window()
+    isRewound = false
   }
 
   private func makeCandidate(_ entry: KeyValue) -> Candidate {
@@ -264,7 +268,8 @@ struct RangeSorter: Sendable {
   {
     guard changeCount != nil else { return .get(Get(key: key, revision: revision)) }
     var query = RangeQuery(KeyRange(from: key, to: key + [0]))
-    (query.revision, query.changeCount) = (revision, changeCount)
+    query.revision = revision
+    query.changeCount = changeCount
     return .range(query)
   }
 
@@ -279,8 +284,14 @@ struct RangeSorter: Sendable {
   private mutating func takeBatchIfComplete() -> [KeyValue]? {
     guard missingValueCount == 0 else { return nil }
     // A transaction keeps its finished sorters, and each of these entries can have a large value.
-    if window.sorted.count == 0, isLastWindow { (lastConsumed, window.overflow) = (nil, nil) }
-    defer { (batch, batchByteCount) = ([], 0) }
+    if window.sorted.count == 0, isLastWindow {
+      lastConsumed = nil
+      window.overflow = nil
+    }
+    defer {
+      batch = []
+      batchByteCount = 0
+    }
     return batch
   }
 }

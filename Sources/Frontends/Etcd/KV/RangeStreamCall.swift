@@ -61,7 +61,8 @@ struct RangeStreamCall: EtcdCall {
       header = scan.request.header(at: scan.revision, &turn).encoded
     }
     state = (counter, scan)
-    let (count, limit) = (Int(clamping: counter.totalCount), scan.request.limit)
+    let count = Int(clamping: counter.totalCount)
+    let limit = scan.request.limit
     let hasMore = !scan.request.countOnly && limit > 0 && limit < count
     let hasAllEntries = scan.isFinished || scan.entryCount == (hasMore ? limit : count)
     guard counter.isMeasured, hasAllEntries else {

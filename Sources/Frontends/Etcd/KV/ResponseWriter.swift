@@ -141,7 +141,8 @@ struct ResponseWriter: Sendable {
           guard chunk.count < Self.minChunkByteCount else { break }
           guard turn.acquire(.scan), try update(index, { $0.readMore(&turn) }) else {
             heldByteCount += chunk.count
-            return partialChunk = chunk
+            partialChunk = chunk
+            return
           }
           continue
         }

@@ -89,7 +89,8 @@ struct TransactionResponse: Sendable {
     _ reply: Reply,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    var (previous, field) = (RangeRequest(), 0)
+    var previous = RangeRequest()
+    var field = 0
     switch operation {
     case .range(let request):
       var reader = try RangeReader(request)
@@ -102,10 +103,13 @@ struct TransactionResponse: Sendable {
       if case .written(let result) = reply.summary, let entry = result.previous {
         writer.append { entry.encodeForEtcd(field: 2, into: &$0) }
       }
-      (previous.key, field) = (request.key, 2)
+      previous.key = request.key
+      field = 2
     case .delete(let request):
       writer.append { DeleteRangeRequest.encode(reply.summary, into: &$0) }
-      (previous.key, previous.end, field) = (request.key, request.end, 3)
+      previous.key = request.key
+      previous.end = request.end
+      field = 3
     }
     guard case .deferred = reply else { return }
     var reader = try RangeReader(previous, field: field, includesSummary: false)

@@ -121,7 +121,8 @@ enum WriteCalls {
     guard !fields.ignoresValue else {
       return turn.submit(.operation(try PutRequest(fields, in: message).operation))
     }
-    let (correlationID, timeout) = (turn.correlationID(0), turn.retryTimeout)
+    let correlationID = turn.correlationID(0)
+    let timeout = turn.retryTimeout
     turn.output.appendWrite(correlationID: correlationID, retryTimeout: timeout) { body in
       body.append(CommandKind.put.rawValue)
       let key = message.extracting(fields.key)

@@ -19,7 +19,8 @@ enum LeaseCalls {
 
   static let grant = UnaryCall { (message, turn) throws(EtcdError) in
     let fields = try ProtobufFields(message)
-    let (ttl, id) = (try grantedTTL(fields.signed(1)), fields.integers[2])
+    let ttl = try grantedTTL(fields.signed(1))
+    let id = fields.integers[2]
     turn.submit(id == 0 ? .grantLease(ttl: ttl) : .grantNamedLease(id: id, ttl: ttl))
   } onReply: { (reply, turn) throws(EtcdError) in
     guard case .leaseGranted(let id, let ttl) = try Reply(reply) else { throw .unexpectedReply }
@@ -57,7 +58,8 @@ struct TimeToLiveCall: EtcdCall {
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
     let fields = try ProtobufFields(message)
-    (id, includesKeys) = (fields.integers[1], fields.integers[2] != 0)
+    id = fields.integers[1]
+    includesKeys = fields.integers[2] != 0
     guard !includesKeys || turn.acquire(.collect) else { return }
     turn.submit(.lease(id, limit: includesKeys ? .max : 0))
   }

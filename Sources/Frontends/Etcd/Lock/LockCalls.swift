@@ -10,7 +10,9 @@ private struct ServiceRequest {
 
   init(_ message: borrowing Span<UInt8>) throws(EtcdError) {
     let fields = try ProtobufFields(message)
-    (name, lease, value) = (fields.bytes[1], fields.integers[2], fields.bytes[3])
+    name = fields.bytes[1]
+    lease = fields.integers[2]
+    value = fields.bytes[3]
   }
 }
 
@@ -175,7 +177,10 @@ struct LeaderCall: EtcdCall {
     }
     let entries = try scan.handle(reply, &turn.context.budget).map { $0.copied(from: reply) }
     oldest = ([oldest].compactMap(\.self) + entries).min { $0.created < $1.created }
-    guard !scan.requestNextPage(&turn, step: Self.lookupStep) else { return self.scan = scan }
+    guard !scan.requestNextPage(&turn, step: Self.lookupStep) else {
+      self.scan = scan
+      return
+    }
     turn.release(.scan)
     let leader = oldest.take()
     guard leader != nil || isStreaming else { throw EtcdError(.unknown, "election: no leader") }
@@ -265,7 +270,9 @@ enum LockCalls {
         throw EtcdError(.unknown, #""leader" field must be provided"#)
       }
       let leader = try ProtobufFields(leaderKey.span)
-      (key, createRevision, lease) = (leader.bytes[2], leader.signed(3), leader.integers[4])
+      key = leader.bytes[2]
+      createRevision = leader.signed(3)
+      lease = leader.integers[4]
       value = fields.bytes[2]
       guard case .single = try EtcdKeys(key, end: []) else { throw .emptyKey }
     }

@@ -80,7 +80,8 @@ struct LockContender: Sendable {
     }
     switch (Step(rawValue: step), try Reply(reply)) {
     case (.createKey, .transaction(let result)):
-      (createRevision, joinRevision) = (result.revision, result.revision)
+      createRevision = result.revision
+      joinRevision = result.revision
       if result.succeeded { return .acquired(lease: lease, at: result.revision) }
       guard case .transaction(let join)? = result.results.first else { throw .unexpectedReply }
       let value = pendingValue.take()

@@ -118,7 +118,8 @@ struct HealthCall: EtcdCall {
     turn.context.gate.didServePublicRequest = true
     let isKnown = try ProtobufFields(message).bytes[1].isEmpty
     guard isKnown || isStreaming else { throw EtcdError(.notFound, "unknown service") }
-    let (serving, serviceUnknown): (UInt64, UInt64) = (1, 3)
+    let serving: UInt64 = 1
+    let serviceUnknown: UInt64 = 3
     let body: (inout [UInt8]) -> Void = { $0.append(field: 1, isKnown ? serving : serviceUnknown) }
     if isStreaming { turn.send(body) } else { turn.respond(body) }
   }

@@ -55,7 +55,8 @@ extension MetricsPage {
   }
 
   private mutating func appendServerMetrics() {
-    let (last, committed) = (status.lastIndex.rawValue, status.committed.rawValue)
+    let last = status.lastIndex.rawValue
+    let committed = status.committed.rawValue
     let metrics: [(name: String, kind: Kind, help: String, value: UInt64)] = [
       ("has_leader", .gauge, "1 if this node is in contact with a leader.", hasLeader ? 1 : 0),
       ("is_leader", .gauge, "1 if this node is the leader.", status.role == .leader ? 1 : 0),
@@ -112,7 +113,8 @@ extension MetricsPage {
 
   private mutating func appendCallMetrics(_ statistics: CallStatistics) {
     let prefix = "etcd_network_client_grpc_"
-    let (received, sent) = (statistics.receivedByteCount, statistics.sentByteCount)
+    let received = statistics.receivedByteCount
+    let sent = statistics.sentByteCount
     append(prefix + "received_bytes_total", .counter, "Size of etcd requests.", received)
     append(prefix + "sent_bytes_total", .counter, "Size of etcd responses.", sent)
     let methods = EtcdMethod.allCases.enumerated().map { index, method in

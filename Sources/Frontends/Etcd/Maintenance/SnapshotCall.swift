@@ -76,7 +76,8 @@ struct SnapshotCall: EtcdCall {
 
   private func submit(_ request: BackupRequest, _ turn: inout EtcdTurn) {
     let isStart = request == .begin
-    let (correlationID, timeout) = (turn.correlationID(isStart ? 0 : 1), turn.retryTimeout)
+    let correlationID = turn.correlationID(isStart ? 0 : 1)
+    let timeout = turn.retryTimeout
     turn.output.appendRequest(
       .backup,
       correlationID: correlationID,

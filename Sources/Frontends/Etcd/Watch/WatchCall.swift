@@ -265,7 +265,8 @@ struct WatchCall: EtcdCall {
 
   private mutating func requestProgress(_ turn: inout EtcdTurn) {
     guard submittedProgressCount == 0, waitingProgressCount > 0 else { return }
-    (submittedProgressCount, waitingProgressCount) = (waitingProgressCount, 0)
+    submittedProgressCount = waitingProgressCount
+    waitingProgressCount = 0
     timerDeadline = .distantFuture
     turn.submit(.progress, step: Self.progressStep)
   }
@@ -454,7 +455,8 @@ struct WatchCall: EtcdCall {
       return terminateWatch(internalID, compactRevision: compactRevision, &turn)
     }
     guard var watch = watches.removeValue(forKey: internalID) else { return }
-    let (revision, changes) = (encodedEvent.revision, encodedEvent.changes)
+    let revision = encodedEvent.revision
+    let changes = encodedEvent.changes
     let wasPartial = watch.partial != nil
     guard !watch.options.allowsFragments, wasPartial || encodedEvent.hasMore else {
       // The client needs the last fragment of a revision even if that fragment is empty.
@@ -465,7 +467,8 @@ struct WatchCall: EtcdCall {
         turn.send(chunks: [start, changes])
         watch.partial = encodedEvent.hasMore ? PartialRevision(revision: revision) : nil
       }
-      return watches[internalID] = watch
+      watches[internalID] = watch
+      return
     }
     var partial = watch.partial.take() ?? PartialRevision(revision: revision)
     partial.byteCount += changes.count

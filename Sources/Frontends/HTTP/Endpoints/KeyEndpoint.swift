@@ -44,7 +44,8 @@ enum KeyEndpoint {
   ) throws(HTTPError) -> any HTTPExchange {
     let get = Get(key: key, revision: Revision(try call.target.takeNumber("revision") ?? 0))
     let level = try call.target.takeReadLevel()
-    let (cachedETag, requiredETag) = (call.head.ifNoneMatch, call.head.ifMatch)
+    let cachedETag = call.head.ifNoneMatch
+    let requiredETag = call.head.ifMatch
     return UnaryExchange { turn in
       turn.submit(.get(get), level)
     } makeResponse: { (reply) throws(HTTPError) in
@@ -148,7 +149,8 @@ enum KeyEndpoint {
 
   /// Parses the `lock` and `fence` parameters of a fenced write.
   private static func fence(_ call: inout HTTPCall) throws(HTTPError) -> Fence? {
-    let (name, token) = (try call.target.take("lock"), try call.target.takeNumber("fence"))
+    let name = try call.target.take("lock")
+    let token = try call.target.takeNumber("fence")
     guard name != nil || token != nil else { return nil }
     guard let name, let token, (1...CommandLimits.lockNameByteCount).contains(name.count) else {
       throw HTTPError(.badRequest, "a fenced write requires valid 'lock' and 'fence' parameters")

@@ -43,7 +43,8 @@ struct KeyList: HTTPExchange {
     guard case .page(let page) = try Reply(reply) else { throw .unexpectedReply }
     if page.entries.isEmpty, let next = page.next {
       // The scan hit its work limit after finding only deleted keys. Resume where it stopped.
-      (query.range, query.revision) = (KeyRange(from: next, to: query.range.end), page.revision)
+      query.range = KeyRange(from: next, to: query.range.end)
+      query.revision = page.revision
       return turn.submit(.range(query), .serializable)
     }
     let last = page.next == nil ? nil : page.entries.last?.key

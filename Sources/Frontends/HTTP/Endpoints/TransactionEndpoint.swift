@@ -201,7 +201,8 @@ private struct TransactionStep {
 
   mutating func putOptions() throws(HTTPError) -> WriteOptions {
     let lease = json["lease"] == nil ? nil : try number("lease")
-    var (ttl, keepsTTL): (UInt64?, Bool) = (nil, false)
+    var ttl: UInt64?
+    var keepsTTL: Bool = false
     if json["ttl"] != nil {
       ttl = HTTPTarget.milliseconds(try bytes("ttl", limit: 32))
       guard ttl != nil else { throw syntaxError("'ttl' must be a duration such as 30s") }

@@ -62,7 +62,8 @@ struct TransactionExchange: HTTPExchange {
       return turn.respond(HTTPResponse(json: TransactionEndpoint.json(result)))
     }
     // Small entries take several times their encoding.
-    (reply, heldByteCount) = (result, 3 * bytes.count)
+    reply = result
+    heldByteCount = 3 * bytes.count
     turn.timerDeadline = .distantFuture
     turn.beginJSONStream()
     send(#"{"succeeded":\#(result.succeeded),"revision":\#(result.revision),"results":["#, &turn)
@@ -90,7 +91,8 @@ struct TransactionExchange: HTTPExchange {
   }
 
   private mutating func beginNextResult(of reply: TransactionReply, _ turn: inout HTTPTurn) {
-    let (index, separator) = (nextResult, nextResult == 0 ? "" : ",")
+    let index = nextResult
+    let separator = nextResult == 0 ? "" : ","
     nextResult += 1
     guard case .deferred(let deferred) = reply.results[index] else {
       let json = TransactionEndpoint.json(reply.results[index])

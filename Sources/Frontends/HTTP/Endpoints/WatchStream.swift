@@ -29,7 +29,8 @@ struct WatchStream: HTTPExchange {
       error.allowedMethods = "GET, OPTIONS"
       throw error
     }
-    let (key, prefix) = (try call.target.takeKey("key"), try call.target.takeKey("prefix"))
+    let key = try call.target.takeKey("key")
+    let prefix = try call.target.takeKey("prefix")
     guard key == nil || prefix == nil else {
       throw HTTPError(.badRequest, "'key' and 'prefix' are mutually exclusive")
     }
@@ -68,7 +69,8 @@ struct WatchStream: HTTPExchange {
     {
       // The pause lets the server close the connection if the client has left.
       isWaitingForLeader = true
-      return turn.timerDeadline = turn.context.now.advanced(by: .milliseconds(100))
+      turn.timerDeadline = turn.context.now.advanced(by: .milliseconds(100))
+      return
     }
     guard case .watching(let startRevision) = try Reply(reply) else { throw .unexpectedReply }
     beginStreamIfNeeded(&turn)

@@ -56,10 +56,15 @@ struct HealthCheck: HTTPExchange {
   init?(path: String, _ target: inout HTTPTarget) {
     let components = path.split(separator: "/", maxSplits: 1)
     switch components.first {
-    case "livez"?: (probe, checks) = (.liveness, [.serializableRead])
+    case "livez"?:
+      probe = .liveness
+      checks = [.serializableRead]
     case "readyz"?:
-      (probe, checks) = (.readiness, [.dataCorruption, .serializableRead, .linearizableRead])
-    case "health"?: (probe, checks) = (.etcdHealth, [.serializableRead, .linearizableRead])
+      probe = .readiness
+      checks = [.dataCorruption, .serializableRead, .linearizableRead]
+    case "health"?:
+      probe = .etcdHealth
+      checks = [.serializableRead, .linearizableRead]
     default: return nil
     }
     let parameters = target.takeAll().map {
@@ -70,7 +75,8 @@ struct HealthCheck: HTTPExchange {
       guard let check = NamedCheck(rawValue: String(components[1])),
         probe == .readiness || probe == .liveness && check == .serializableRead
       else { return nil }
-      (checks, isVerbose) = ([check], false)
+      checks = [check]
+      isVerbose = false
     } else if probe == .etcdHealth {
       alarmKinds = Alarm.Kind.allCases.filter { !excluded.contains($0.name) }
       if parameters.first(where: { $0.name == "serializable" })?.value == "true" {

@@ -137,7 +137,8 @@ package struct HTTPCodec: ConnectionCodec {
         guard !head.hasBody else {
           reject(makeRejection(failure), &context, &outbox)
           // Many clients send the entire body before they read the response.
-          return drainDeadline = context.now.advanced(by: configuration.requestReadTimeout)
+          drainDeadline = context.now.advanced(by: configuration.requestReadTimeout)
+          return
         }
         parser.discardRequest()
         return begin(StaticResponse(response: makeRejection(failure)), &context, &outbox, &output)
@@ -239,7 +240,7 @@ package struct HTTPCodec: ConnectionCodec {
 
   /// Refuses a change on an unavailable node.
   ///
-  /// The replica refuses the reads that it can't serve, and another system's API has its own errors.
+  /// The replica refuses reads that it can't serve, and another system's API has its own errors.
   private func requireService(_ state: ServiceState) throws(HTTPError) {
     switch state {
     case .serving, .leaderless: break

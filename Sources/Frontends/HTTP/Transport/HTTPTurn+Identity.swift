@@ -104,12 +104,14 @@ private struct IdempotencyKey {
       guard let value = UInt8(hexadecimalDigit: digit) else { return nil }
       halves[index / 16] = halves[index / 16] << 4 | UInt64(value)
     }
-    (high, low) = (halves[0], halves[1])
+    high = halves[0]
+    low = halves[1]
   }
 
   /// The Unix time in milliseconds, or `nil` unless the UUID has version 7.
   var creationTime: Int64? {
-    let (version, variant) = (high >> 12 & 0xF, low >> 62)
+    let version = high >> 12 & 0xF
+    let variant = low >> 62
     return version == 7 && variant == 0b10 ? Int64(high >> 16) : nil
   }
 }

@@ -71,14 +71,16 @@ struct CommandSpec: Sendable {
 
   /// Returns the error for a wrong number of arguments or an unknown subcommand, if any.
   func usageError(in command: RedisCommand, isInScript: Bool) -> RedisError? {
-    var (name, arity) = (command.name, self.arity)
+    var name = command.name
+    var arity = self.arity
     if !subcommands.isEmpty, command.count > 1 {
       let subcommand = command.keyword(1)
       guard let subcommandArity = subcommands[subcommand] else {
         if isInScript { return .unknownCommandInScript }
         return RedisError("ERR unknown subcommand '\(command.excerpt(1))'. Try \(name) HELP.")
       }
-      (name, arity) = ("\(name)|\(subcommand)", subcommandArity)
+      name = "\(name)|\(subcommand)"
+      arity = subcommandArity
     }
     if arity < 0 ? command.count >= -arity : command.count == arity { return nil }
     return isInScript

@@ -69,7 +69,8 @@ enum ConnectionCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> Credential? {
     try turn.meter.charge(bytes: login.cost)
-    let (name, credential) = (login.name, login.credential)
+    let name = login.name
+    let credential = login.credential
     let isDefaultUser = name == nil || name == Array("default".utf8)
     guard
       case .user(let isAuthEnabled, let user) = try turn.transaction.result(of: .user(credential))

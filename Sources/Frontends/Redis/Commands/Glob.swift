@@ -19,7 +19,8 @@ struct Glob: Hashable, Sendable {
     }
     try meter.charge(bytes: 2 * Self.comparisonCost * pattern.count)
     text = try HashedBytes(pattern, &meter)
-    var (index, segmentStart): (Int, Int?) = (0, nil)
+    var index = 0
+    var segmentStart: Int?
     while index < pattern.count {
       if pattern[index] == Self.star { segmentStart = index + 1 }
       index = Self.match(0, in: pattern, at: index).next
@@ -46,7 +47,9 @@ struct Glob: Hashable, Sendable {
   /// Returns whether `name` matches the pattern.
   func matches(_ name: ArraySlice<UInt8>, _ budget: inout WorkBudget) -> Bool {
     let pattern = text.bytes
-    var (nameIndex, patternIndex, comparisonCount) = (name.startIndex, 0, 0)
+    var nameIndex = name.startIndex
+    var patternIndex = 0
+    var comparisonCount = 0
     var backtrackPoint: (nameIndex: Int, patternIndex: Int)?
     defer { budget.charge(bytes: Self.comparisonCost * comparisonCount) }
     while true {
@@ -62,12 +65,14 @@ struct Glob: Hashable, Sendable {
         let (isMatch, next) = Self.match(name[nameIndex], in: pattern, at: patternIndex)
         comparisonCount += next - patternIndex - 1
         if isMatch {
-          (nameIndex, patternIndex) = (nameIndex + 1, next)
+          nameIndex += 1
+          patternIndex = next
           continue
         }
       }
       guard let last = backtrackPoint else { return false }
-      (nameIndex, patternIndex) = (last.nameIndex + 1, last.patternIndex)
+      nameIndex = last.nameIndex + 1
+      patternIndex = last.patternIndex
       backtrackPoint = (nameIndex, patternIndex)
     }
   }
@@ -114,7 +119,8 @@ struct Glob: Hashable, Sendable {
     while index < pattern.count, pattern[index] != UInt8(ascii: "]") {
       if pattern[index] == UInt8(ascii: "\\"), index + 1 < pattern.count { index += 1 }
       let isRange = index + 2 < pattern.count && pattern[index + 1] == UInt8(ascii: "-")
-      let (first, last) = (pattern[index], isRange ? pattern[index + 2] : pattern[index])
+      let first = pattern[index]
+      let last = isRange ? pattern[index + 2] : pattern[index]
       if min(first, last) <= byte, byte <= max(first, last) { isMatch = true }
       index += isRange ? 3 : 1
     }

@@ -89,7 +89,8 @@ enum HashCommands {
   ) throws(CommandInterruption) -> RedisReply {
     let hash = try hash(at: try turn.key(command[1]), &turn)
     if command.name == "HLEN" { return .integer(Int64(hash.count)) }
-    let (includesNames, includesValues) = (command.name != "HVALS", command.name != "HKEYS")
+    let includesNames = command.name != "HVALS"
+    let includesValues = command.name != "HKEYS"
     var replies = AggregateReplyBuilder()
     var previous: RedisHash.Field?
     while let field = hash.field(after: previous) {

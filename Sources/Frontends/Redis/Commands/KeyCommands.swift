@@ -44,7 +44,8 @@ enum KeyCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let (source, destination) = (try turn.key(command[1]), try turn.key(command[2]))
+    let source = try turn.key(command[1])
+    let destination = try turn.key(command[2])
     try turn.transaction.fetch([source, destination])
     guard let entry = try turn.transaction.entry(at: source) else {
       throw .failure("ERR no such key")
@@ -62,7 +63,8 @@ enum KeyCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    var (database, replaces) = (turn.session.database, false)
+    var database = turn.session.database
+    var replaces = false
     var indices = try command.optionIndices(from: 3)
     while let index = indices.popFirst() {
       switch command.keyword(index) {

@@ -62,7 +62,8 @@ enum ListCommands {
     let key = try turn.key(command[1])
     let list = try list(at: key, &turn)
     guard list.count > 0 else { return hasCount ? .nullArray : .null }
-    let (count, isLeft) = (min(Int(limit), list.count), command.name == "LPOP")
+    let count = min(Int(limit), list.count)
+    let isLeft = command.name == "LPOP"
     try keep([isLeft ? count..<list.count : 0..<(list.count - count)], of: list, at: key, &turn)
     guard hasCount else { return .bytes(list[isLeft ? 0 : list.count - 1]) }
     var replies = AggregateReplyBuilder()
@@ -160,7 +161,8 @@ enum ListCommands {
     let matches = (0..<list.count).filter { list[$0] == element }
     let limit = count == 0 ? Int.max : Int(clamping: count.magnitude)
     let removed = count < 0 ? matches.suffix(limit) : matches.prefix(limit)
-    var (ranges, start) = ([Range<Int>](), 0)
+    var ranges = [Range<Int>]()
+    var start = 0
     for index in removed {
       ranges.append(start..<index)
       start = index + 1

@@ -67,7 +67,8 @@ enum SortedSetCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     let options = try AddOptions(command, &turn.meter)
-    var (members, givenScores) = ([[UInt8]](), [Double]())
+    var members = [[UInt8]]()
+    var givenScores = [Double]()
     for index in stride(from: options.start, to: command.count, by: 2) {
       guard let score = try RedisDouble.parse(command[index][...], &turn.meter) else {
         throw .failure(.notAFloat)
@@ -79,7 +80,9 @@ enum SortedSetCommands {
     var set = try sortedSet(at: key, &turn)
     let storedScores = try set.scores(of: members[...], &turn.meter)
     var changes: [HashedBytes: Double] = [:]
-    var (replaced, count, lastScore) = ([[UInt8]](), Int64(0), Double?.none)
+    var replaced = [[UInt8]]()
+    var count = Int64(0)
+    var lastScore: Double?
     for index in members.indices {
       let member = try HashedBytes(members[index], &turn.meter)
       let old = changes[member] ?? storedScores[index]

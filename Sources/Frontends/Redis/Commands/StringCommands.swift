@@ -275,7 +275,8 @@ enum StringCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let (first, last) = (try command.integer(2), try command.integer(3))
+    let first = try command.integer(2)
+    let last = try command.integer(3)
     let text = try turn.string(at: try turn.key(command[1])) ?? []
     // Negative offsets count from the end.
     let count = Int64(text.count)

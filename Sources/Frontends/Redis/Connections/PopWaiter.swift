@@ -147,7 +147,9 @@ struct PopWaiter: Sendable {
   private mutating func stop(_ context: inout CodecContext, _ output: inout CodecOutput) {
     guard pop.take() != nil else { return }
     cancelWatches(&context, &output)
-    (isWaiting, needsRetry, hasTimedOut) = (false, false, false)
+    isWaiting = false
+    needsRetry = false
+    hasTimedOut = false
     deadline = .distantFuture
     retryDeadline = .distantFuture
     failure = nil

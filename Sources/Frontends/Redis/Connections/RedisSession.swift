@@ -105,7 +105,8 @@ struct RedisSession: Sendable {
   mutating func endTransaction() {
     isInTransaction = false
     queueChunks = []
-    (queuedByteCount, queueMemoryByteCount) = (0, 0)
+    queuedByteCount = 0
+    queueMemoryByteCount = 0
     hasQueueError = false
     watches = WatchedKeys()
   }

@@ -36,7 +36,8 @@ struct BatchAttempt: Sendable {
         || turn.transaction.isFull
       // After a failure, a command that was left to the next batch might take effect twice.
       guard !isFull || turn.isSuspended || turn.transaction.failure != nil else {
-        return wasCutShort = true
+        wasCutShort = true
+        return
       }
       if let session = sessionOfNextClient(in: clients) {
         turn.earlierSessions.append(turn.session)

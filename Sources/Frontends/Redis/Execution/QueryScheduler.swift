@@ -57,7 +57,8 @@ struct QueryScheduler: Sendable {
   mutating func discardReads() {
     results = [:]
     for (query, watchID) in subscriptions { results[query] = .watchID(watchID) }
-    (resultByteCount, nameCount) = (0, 0)
+    resultByteCount = 0
+    nameCount = 0
     failure = nil
     isStale = false
     isSpeculative = false
@@ -95,7 +96,9 @@ struct QueryScheduler: Sendable {
     _ output: inout CodecOutput
   ) {
     switch progress {
-    case .needsFiltering: return filteringQuery = pending
+    case .needsFiltering:
+      filteringQuery = pending
+      return
     case .needsNextPage: return send(pending, &budget, &output)
     case .completed(let result): store(result, of: pending.query, &budget, &output)
     case .stale: isStale = true
@@ -119,7 +122,10 @@ struct QueryScheduler: Sendable {
     if case .key(let revision, _) = result { newestRevision = max(newestRevision, revision) }
     let previous = results.updateValue(result, forKey: query)
     resultByteCount += result.byteCount - (previous?.byteCount ?? -query.byteCount)
-    guard resultByteCount <= round.maxResultBytes else { return failure = .readLimitExceeded }
+    guard resultByteCount <= round.maxResultBytes else {
+      failure = .readLimitExceeded
+      return
+    }
     // Check the TTL of a fetched key so that clients never see an expired key. Expired keys are
     // deleted through the Raft log, and the batch retries its reads until that has happened.
     switch result {

@@ -14,19 +14,6 @@ import RoostWire
 /// A client's batch that runs into contention hands its commands to a ``RedisWorker``, which runs
 /// those of many clients in a *shared* batch.
 struct RedisBatch: Sendable {
-  /// The effects of an attempt, which apply only if it turns out to be the last.
-  struct Outcome: Sendable {
-    /// The replies, each with the RESP version in effect for its command.
-    let replies: [(RedisReply, version: Int)]
-    let session: RedisSession
-    /// The IDs of the watches that no subscription needs anymore.
-    let unusedWatches: [UInt64]
-    /// The results of the committed operations.
-    var results: [Reply] = []
-    /// In a shared batch, the sessions of the clients before the one that ran last.
-    var earlierSessions: [RedisSession] = []
-  }
-
   private struct Commit: Sendable {
     let correlationID: UInt64
     let operations: [Operation]
@@ -196,7 +183,10 @@ struct RedisBatch: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    if attemptCount == 0, delegateIfRepeated(session, &context, &output) { return attemptCount = 1 }
+    if attemptCount == 0, delegateIfRepeated(session, &context, &output) {
+      attemptCount = 1
+      return
+    }
     var attempt = takeAttempt(from: session, &context)
     let earlierCost = attempt.turn.meter.spent
     attempt.turn.attach(queries.results, context)
@@ -209,7 +199,10 @@ struct RedisBatch: Sendable {
       // A range may never stop changing, so other clients and later commands don't share its fate.
       let client = attempt.turn.earlierSessions.count
       guard client == 0 else { return keepCommands(clients[client].start) }
-      guard allowsListing else { return phase = .declined }
+      guard allowsListing else {
+        phase = .declined
+        return
+      }
       if commandCount < commands.count { keepCommands(commandCount) }
     }
     if attemptCount == 1, queries.results.isEmpty, canSpeculate(attempt.turn, context.node) {
@@ -283,12 +276,15 @@ struct RedisBatch: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    let (turn, replies, transaction) = (attempt.turn, attempt.replies, attempt.turn.transaction)
+    let turn = attempt.turn
+    let replies = attempt.replies
+    let transaction = attempt.turn.transaction
     if transaction.needsDeferredValue { canDefer = false }
     if transaction.meter.isExceeded {
       // Only a command that has the whole limit to itself fails. Its writes are rolled back.
       guard commandCount == 1 else { return keepCommands(commandCount - 1) }
-      return phase = .completed(makeOutcome(replies, turn))
+      phase = .completed(makeOutcome(replies, turn))
+      return
     }
     if failure == nil, context.now < deadline {
       let isDeferred =
@@ -523,7 +519,10 @@ extension RedisBatch {
       attemptByteCount = outcome.replies.reduce(0) { $0 + $1.0.heldByteCount }
       attemptByteCount += MemoryLayout<Reply>.stride * outcome.results.count
       phase = .completed(outcome)
-    case .declined(let time): (declinedUntil, delegation, phase) = (time, nil, .ready)
+    case .declined(let time):
+      declinedUntil = time
+      delegation = nil
+      phase = .ready
     case .stopped(let isOutcomeUnknown): restart(isOutcomeUnknown ? .unknownOutcome : nil)
     }
   }
@@ -589,7 +588,8 @@ extension RedisBatch {
     commands = jobCommands
     delegation = (commands[0].name, queue.key)
     restart()
-    (attemptByteCount, committedReads) = (0, [])
+    attemptByteCount = 0
+    committedReads = []
     phase = .delegated(worker: name)
     return true
   }

@@ -170,7 +170,8 @@ struct PendingRedisQuery: Sendable {
     case .remainingTTL(let lease): storeQuery = .lease(lease, limit: 0)
     case .count(let range):
       var countQuery = RangeQuery(KeyRange(from: nextKey ?? range.start, to: range.end))
-      (countQuery.countOnly, countQuery.revision) = (true, revision)
+      countQuery.countOnly = true
+      countQuery.revision = revision
       storeQuery = .range(countQuery)
     case .names(let listing):
       var pageQuery = listing.query(from: nextKey ?? listing.range.start, after: scannedCount)
@@ -221,7 +222,8 @@ struct PendingRedisQuery: Sendable {
 
   /// Returns the command that stores a script or cursor unless its user has reached the limit.
   private func storeCommand(_ key: RedisKey, _ value: [UInt8]) -> Command {
-    var (limit, lifetime) = (RedisLimits.maxStoredScriptsPerUser, KeyLifetime.unbounded)
+    var limit = RedisLimits.maxStoredScriptsPerUser
+    var lifetime = KeyLifetime.unbounded
     if case .storeCursor = query {
       limit = RedisLimits.maxStoredCursorsPerUser
       lifetime = .milliseconds(RedisLimits.cursorTTLMilliseconds)
@@ -272,14 +274,16 @@ struct PendingRedisQuery: Sendable {
     case (.count(let range), .page(let page)?):
       // Counting at an earlier revision can take several pages.
       scannedCount += Int(page.count)
-      (revision, nextKey) = (page.revision, page.next)
+      revision = page.revision
+      nextKey = page.next
       return nextKey == nil ? complete(range) : .needsNextPage
     case (.names, .page(let page)?):
       budget.charge(steps: 2 * page.entries.count)
       unfilteredEntries = page.entries[...]
       pageByteCount = reply.count + 128 * page.entries.count
       scannedCount += page.entries.count
-      (revision, nextKey) = (page.revision, page.next)
+      revision = page.revision
+      nextKey = page.next
       return .needsFiltering
     default: return .failed(.unexpectedReply)
     }
@@ -289,7 +293,8 @@ struct PendingRedisQuery: Sendable {
   mutating func filterPage(_ budget: inout WorkBudget) -> Progress {
     guard case .names(let listing) = query else { preconditionFailure("expected a listing") }
     // The names share one buffer, so that releasing a long listing doesn't free each of them.
-    var (buffer, ranges) = ([UInt8](), [Range<Int>]())
+    var buffer = [UInt8]()
+    var ranges = [Range<Int>]()
     while !budget.isExhausted, let entry = unfilteredEntries.popFirst() {
       guard let name = listing.name(of: entry, &budget) else { continue }
       ranges.append(buffer.count..<(buffer.count + name.count))

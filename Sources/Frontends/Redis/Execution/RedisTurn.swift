@@ -82,7 +82,9 @@ struct RedisTurn: Sendable {
   /// - Returns: The approximate size of the suspended commands' state.
   mutating func detach(_ budget: inout WorkBudget) -> Int {
     transaction.queryResults = [:]
-    (scripts, localCursors, subscribers) = (ScriptCache(), ScanCursorCache(), SubscriberCounts())
+    scripts = ScriptCache()
+    localCursors = ScanCursorCache()
+    subscribers = SubscriberCounts()
     let earlierCost = budget.spent
     let stateByteCount = suspendedScripts.last?.state.measure(&budget) ?? 0
     let readCost = Self.scriptReadCost * transaction.pendingQueries.count

@@ -189,7 +189,11 @@ struct TransactionBuffer: Sendable {
   }
 
   mutating func takePendingQueries() -> [RedisQuery] {
-    defer { (pendingQueries, pendingQuerySet, queryByteCount) = ([], [], 0) }
+    defer {
+      pendingQueries = []
+      pendingQuerySet = []
+      queryByteCount = 0
+    }
     return pendingQueries
   }
 

@@ -19,7 +19,10 @@ struct WorkMeter: Sendable {
   var remaining: Int { limit - spent }
 
   /// Renews the limit at a point where the attempt could yield.
-  mutating func beginStep() { (stepStart, limit) = (spent, spent + WorkBudget.maxAtomicCost) }
+  mutating func beginStep() {
+    stepStart = spent
+    limit = spent + WorkBudget.maxAtomicCost
+  }
 
   /// Charges for work between two steps, which only the limit on a whole script restricts.
   mutating func chargeSuspension(_ cost: Int) {

@@ -207,7 +207,9 @@ struct RedisWorker: ConnectionCodec {
       contentsOf: unfinishedJobs.filter { !cancelledAddresses.contains($0.address) },
       at: 0
     )
-    (runningJobs, cancelledAddresses, orphanedByteCount) = ([], [], 0)
+    runningJobs = []
+    cancelledAddresses = []
+    orphanedByteCount = 0
     context.budget.charge(bytes: finished.heldByteCount / 2 + 16 * waitingJobs.count)
   }
 
@@ -260,7 +262,10 @@ struct RedisWorker: ConnectionCodec {
     batch?.tick(now: context.now)
     if context.now >= timer {
       timer = .distantFuture
-      guard batch != nil || !waitingJobs.isEmpty else { return output.shouldClose = true }
+      guard batch != nil || !waitingJobs.isEmpty else {
+        output.shouldClose = true
+        return
+      }
       batch?.resumeIfTurnHasCome(reservation, &context)
     }
     advance(&context, &output)

@@ -88,18 +88,21 @@ struct LuaInterpreter {
       try charge(steps: 2, values: prototype.capturedSlots.count)
       state.push(state.makeFunction(prototype))
     case .index(let line):
-      let (field, receiver) = (state.pop(), state.pop())
+      let field = state.pop()
+      let receiver = state.pop()
       state.push(try element(field, of: receiver, line))
     case .unary(let symbol, let line): state.push(try evaluateUnary(symbol, state.pop(), line))
     case .binary(let symbol, let line):
-      let (right, left) = (state.pop(), state.pop())
+      let right = state.pop()
+      let left = state.pop()
       state.push(try evaluateBinary(symbol, left, right, line))
     case .newTable: state.push(.table(try makeTable()))
     case .appendElements:
       let values = try takeList()
       state.heap.update(tableUnderConstruction) { $0.insert(values, at: $0.list.count) }
     case .setField:
-      let (value, field) = (state.pop(), state.pop())
+      let value = state.pop()
+      let field = state.pop()
       try set(field, to: value, in: tableUnderConstruction, 1)
     case .endTable: state.heap.update(tableUnderConstruction) { $0.removeTrailingNils() }
     case .mark: state.mark()
@@ -181,7 +184,9 @@ struct LuaInterpreter {
       state.stack.removeLast()
     case .ifPastLimit:
       let start = state.stack.count - 3
-      let (counter, limit, step) = (loopNumber(start), loopNumber(start + 1), loopNumber(start + 2))
+      let counter = loopNumber(start)
+      let limit = loopNumber(start + 1)
+      let step = loopNumber(start + 2)
       guard step > 0 ? counter <= limit : counter >= limit else { return true }
       state.stack[start] = .number(counter + step)
       state.declare(.number(counter))
@@ -228,7 +233,8 @@ struct LuaInterpreter {
     // can change the length of the array part.
     let table = state.heap[id]
     while true {
-      let (listIndex, fieldIndex) = (Int(loopNumber(start + 3)), Int(loopNumber(start + 4)))
+      let listIndex = Int(loopNumber(start + 3))
+      let fieldIndex = Int(loopNumber(start + 4))
       let isInList = listIndex < table.list.count
       guard isInList || kind == .pairs,
         let (key, value) = table.entry(at: isInList ? listIndex : table.list.count + fieldIndex)
@@ -299,12 +305,14 @@ struct LuaInterpreter {
     let result = state.stack.count > base ? state.pop() : nil
     if var sort = state.frames[top].sort.take() {
       guard let values = try advance(&sort, after: result) else {
-        return state.frames[top].sort = sort
+        state.frames[top].sort = sort
+        return
       }
       state.leave(returning: values)
     } else if var substitution = state.frames[top].substitution.take() {
       guard let values = try advance(&substitution, after: result) else {
-        return state.frames[top].substitution = substitution
+        state.frames[top].substitution = substitution
+        return
       }
       state.leave(returning: values)
     } else {

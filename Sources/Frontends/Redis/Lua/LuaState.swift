@@ -136,7 +136,8 @@ struct LuaState: Sendable {
 
   /// Switches to the variables of a function whose frame was just pushed.
   mutating func beginScope(of function: LuaFunction) {
-    (variableBase, captures) = (variables.count, function.captures)
+    variableBase = variables.count
+    captures = function.captures
   }
 
   private func variable(at slot: Int) -> Variable {
@@ -181,14 +182,17 @@ struct LuaState: Sendable {
         varargs: varargs
       )
     )
-    (address, pendingCall) = (start, nil)
+    address = start
+    pendingCall = nil
   }
 
   /// Pops the top frame and completes its call.
   mutating func leave(returning values: [LuaValue]) {
     let frame = frames.removeLast()
-    (address, varargs) = (frame.returnAddress, frame.varargs)
-    (variableBase, captures) = (frame.variableBase, frame.captures)
+    address = frame.returnAddress
+    varargs = frame.varargs
+    variableBase = frame.variableBase
+    captures = frame.captures
     marks.removeLast(marks.count - frame.markCount)
     variables.removeLast(variables.count - frame.variableCount)
     complete(frame.call, returning: values)

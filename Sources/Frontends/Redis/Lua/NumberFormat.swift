@@ -61,7 +61,8 @@ enum NumberFormat {
       // Dividing by 2^n is the same as multiplying by 5^n and moving the point n places.
       var limbs = [significand % Self.limbBase, significand / Self.limbBase]
       for done in stride(from: 0, to: abs(exponent), by: 12) {
-        var (factor, carry): (UInt64, UInt64) = (1, 0)
+        var factor: UInt64 = 1
+        var carry: UInt64 = 0
         for _ in 0..<min(abs(exponent) - done, 12) { factor *= exponent < 0 ? 5 : 2 }
         for index in limbs.indices {
           let product = limbs[index] * factor + carry

@@ -331,7 +331,9 @@ struct ScriptCompiler {
   }
 
   private mutating func parseRepeatLoop() throws(ScriptError) {
-    let (outerLoop, outerCount, start) = (loop, variables.count, code.count)
+    let outerLoop = loop
+    let outerCount = variables.count
+    let start = code.count
     loop = Loop(variableCount: outerCount)
     try parseStatements()
     try expect(.until)
@@ -546,7 +548,8 @@ struct ScriptCompiler {
       guard try consumeIfPresent(.comma) else { break }
     }
     try expect(.closeParen)
-    let (skip, outerLoop) = (emitJump(.always), loop.take())
+    let skip = emitJump(.always)
+    let outerLoop = loop.take()
     var other = Function(base: variables.count)
     swap(&function, &other)
     try parseBlock(declaring: parameters)

@@ -21,7 +21,8 @@ struct LeaderAnnouncer: Sendable {
   /// Starts or stops polling after the session's subscriptions may have changed.
   mutating func update(for session: inout RedisSession, _ context: CodecContext) {
     guard !session.subscriptions.leaderChannels.isEmpty else {
-      return nextDeadline = .distantFuture
+      nextDeadline = .distantFuture
+      return
     }
     // Keep a leader that the client was told of earlier, so that it learns of an election between
     // its query and its subscription.

@@ -98,7 +98,8 @@ struct RedisHash: Sendable {
     guard addedByteCount <= CommandLimits.valueByteCount else { throw .failure(.tooLarge) }
     let fields = try locate(names, &meter)
     try meter.charge(keys: 1, steps: fields.count, bytes: (encoded.count + addedByteCount) / 2)
-    var (result, position) = ([UInt8](), 0)
+    var result = [UInt8]()
+    var position = 0
     // A transaction keeps the result and is charged only for its length, so reserve no more.
     var byteCount = fields.values.reduce(encoded.count) { $0 - ($1.end - $1.start) }
     for case (let name, let value?) in values { byteCount += 8 + name.bytes.count + value.count }

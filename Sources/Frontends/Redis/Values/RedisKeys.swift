@@ -29,10 +29,16 @@ struct RedisKey: Hashable, Sendable {
   }
 
   /// Creates a wildcard, which stands for all keys that start with `bytes` in a reservation.
-  init(wildcardFor bytes: [UInt8]) { (prefix, name) = ([], HashedBytes(bytes)) }
+  init(wildcardFor bytes: [UInt8]) {
+    prefix = []
+    name = HashedBytes(bytes)
+  }
 
   /// Creates the key that has an empty name.
-  init(prefix: [UInt8]) { (self.prefix, name) = (prefix, HashedBytes([])) }
+  init(prefix: [UInt8]) {
+    self.prefix = prefix
+    name = HashedBytes([])
+  }
 
   var isWildcard: Bool { prefix.isEmpty }
   var bytes: [UInt8] { prefix + name.bytes }

@@ -26,7 +26,9 @@ struct CommandProgress: Equatable, Sendable {
   /// A halted process doesn't end in a command, so its successor always tries the command again.
   mutating func resume(executable: UInt32) -> Bool {
     let halts = current != nil && current == suspect && executable == self.executable
-    (self.executable, current, suspect) = (executable, nil, current ?? suspect)
+    self.executable = executable
+    suspect = current ?? suspect
+    current = nil
     return halts
   }
 

@@ -44,7 +44,8 @@ final class CommandRecorder: Sendable {
     var progress = (isLogNew ? nil : previous) ?? CommandProgress(executable: executable)
     let halts = progress.resume(executable: executable)
     if previous == nil { WholeFile.remove(path) }
-    (self.path, self.log) = (path, log)
+    self.path = path
+    self.log = log
     interrupted = previous?.current
     haltIndex = halts ? progress.suspect?.index : nil
     state = Mutex(State(progress: progress))

@@ -85,7 +85,8 @@ public final class QuorumRecovery {
     let seed = try survivor.takeSeed(of: path, revisionBump: revisionBump)
     pending = (disk, seed)
     identity = survivor.identity
-    let (nodeID, members) = (survivor.identity.node, survivor.membership.members)
+    let nodeID = survivor.identity.node
+    let members = survivor.membership.members
     // A salvage may have lost the membership.
     guard survivor.membership[nodeID] != nil || salvages else {
       throw .storage("\(path) does not belong to a cluster member; recover from another node")

@@ -23,7 +23,8 @@ final class RestoreReporter {
     activity = progress.activity
     nextReportAt = now + Self.interval
     guard !isNewStep else { return emit(activity) }
-    let (completed, total) = (progress.completedBytes, progress.totalBytes)
+    let completed = progress.completedBytes
+    let total = progress.totalBytes
     emit("\(activity): \(completed >> 20) of \(total >> 20) MiB (\(100 * completed / total)%)")
   }
 }

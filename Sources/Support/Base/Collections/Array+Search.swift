@@ -4,7 +4,8 @@ extension Array {
   /// All matching elements must come first.
   @inlinable @inline(__always)
   package func partitionPoint(_ predicate: (Element) -> Bool) -> Int {
-    var (low, high) = (0, count)
+    var low = 0
+    var high = count
     while low < high {
       let middle = (low + high) / 2
       if predicate(self[middle]) { low = middle + 1 } else { high = middle }

@@ -70,7 +70,8 @@ package struct SortedTable<Value: Sendable>: Sendable {
 
   @inlinable
   func firstSlot(notBelow id: UInt64) -> Int {
-    var (low, high) = (0, slotIDs.count)
+    var low = 0
+    var high = slotIDs.count
     // The newest value is the most likely one.
     if let last = slotIDs.last, id >= last { return id == last ? high - 1 : high }
     while low < high {

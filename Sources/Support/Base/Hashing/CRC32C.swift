@@ -54,7 +54,8 @@ package struct CRC32C: Equatable, Hashable, Sendable {
 
   /// Multiplies two polynomials modulo the CRC polynomial.
   private static func product(_ left: UInt32, _ right: UInt32) -> UInt32 {
-    var (left, right) = (left, right)
+    var left = left
+    var right = right
     var result: UInt32 = 0
     while left != 0 {
       if left & one != 0 { result ^= right }

@@ -15,11 +15,14 @@ package struct PBKDF2: Sendable {
     precondition(iterationCount > 0, "a derivation needs at least one iteration")
     var key = password.count > 64 ? SHA256.hash(password[...]) : password
     key += repeatElement(0, count: 64 - key.count)
-    let (innerKey, outerKey) = (key.map { $0 ^ 0x36 }, key.map { $0 ^ 0x5C })
-    var (inner, outer) = (SHA256(), SHA256())
+    let innerKey = key.map { $0 ^ 0x36 }
+    let outerKey = key.map { $0 ^ 0x5C }
+    var inner = SHA256()
+    var outer = SHA256()
     inner.update(with: innerKey.span)
     outer.update(with: outerKey.span)
-    (innerState, outerState) = (inner.state, outer.state)
+    innerState = inner.state
+    outerState = outer.state
     let first = SHA256.hash((outerKey + SHA256.hash((innerKey + salt + [0, 0, 0, 1])[...]))[...])
     digest = InlineArray { word in first[(4 * word)...].prefix(4).reduce(0) { $0 << 8 | UInt32($1) }
     }
@@ -46,7 +49,8 @@ package struct PBKDF2: Sendable {
     _ digest: InlineArray<8, UInt32>,
     after start: InlineArray<8, UInt32>
   ) -> InlineArray<8, UInt32> {
-    var (words, state) = (InlineArray<64, UInt32>(repeating: 0), start)
+    var words = InlineArray<64, UInt32>(repeating: 0)
+    var state = start
     for index in 0..<8 { words[index] = digest[index] }
     // The padding is a set bit, followed by zeros and the message's length in bits.
     words[8] = 0x8000_0000

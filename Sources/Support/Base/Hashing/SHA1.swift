@@ -21,7 +21,11 @@ package enum SHA1 {
       let mixed = words[index - 3] ^ words[index - 8] ^ words[index - 14] ^ words[index - 16]
       words.append(rotate(mixed, by: 1))
     }
-    var (a, b, c, d, e) = (state[0], state[1], state[2], state[3], state[4])
+    var a = state[0]
+    var b = state[1]
+    var c = state[2]
+    var d = state[3]
+    var e = state[4]
     for (round, word) in words.enumerated() {
       let (mixed, constant): (UInt32, UInt32) =
         switch round {
@@ -31,7 +35,11 @@ package enum SHA1 {
         default: (b ^ c ^ d, 0xca62_c1d6)
         }
       let next = rotate(a, by: 5) &+ mixed &+ e &+ constant &+ word
-      (a, b, c, d, e) = (next, a, rotate(b, by: 30), c, d)
+      e = d
+      d = c
+      c = rotate(b, by: 30)
+      b = a
+      a = next
     }
     for (index, value) in [a, b, c, d, e].enumerated() { state[index] &+= value }
   }

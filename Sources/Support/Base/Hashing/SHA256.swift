@@ -77,13 +77,20 @@ package struct SHA256: Sendable {
     into state: inout InlineArray<8, UInt32>
   ) {
     for index in 16..<64 {
-      let (w15, w2) = (words[index - 15], words[index - 2])
+      let w15 = words[index - 15]
+      let w2 = words[index - 2]
       let sigma0 = rotate(w15, 7) ^ rotate(w15, 18) ^ w15 >> 3
       let sigma1 = rotate(w2, 17) ^ rotate(w2, 19) ^ w2 >> 10
       words[index] = words[index - 16] &+ sigma0 &+ words[index - 7] &+ sigma1
     }
-    var (a, b, c, d) = (state[0], state[1], state[2], state[3])
-    var (e, f, g, h) = (state[4], state[5], state[6], state[7])
+    var a = state[0]
+    var b = state[1]
+    var c = state[2]
+    var d = state[3]
+    var e = state[4]
+    var f = state[5]
+    var g = state[6]
+    var h = state[7]
     let constants = roundConstants
     for index in 0..<64 {
       let temp1 =
@@ -91,7 +98,14 @@ package struct SHA256: Sendable {
         &+ constants[index] &+ words[index]
       let temp2 =
         (rotate(a, 2) ^ rotate(a, 13) ^ rotate(a, 22)) &+ (a & b ^ a & c ^ b & c)
-      (h, g, f, e, d, c, b, a) = (g, f, e, d &+ temp1, c, b, a, temp1 &+ temp2)
+      h = g
+      g = f
+      f = e
+      e = d &+ temp1
+      d = c
+      c = b
+      b = a
+      a = temp1 &+ temp2
     }
     let result: InlineArray<8, UInt32> = [a, b, c, d, e, f, g, h]
     for index in 0..<8 { state[index] &+= result[index] }

@@ -36,7 +36,8 @@ package enum Base64 {
 
   /// Decodes `text`, or returns `nil` if it isn't canonical Base64.
   package static func decode(_ text: String) -> [UInt8]? {
-    let (digits, values) = (Array(text.utf8), values)
+    let digits = Array(text.utf8)
+    let values = values
     guard digits.count % 4 == 0 else { return nil }
     let padding = digits.suffix(2).count { $0 == UInt8(ascii: "=") }
     var bytes: [UInt8] = []

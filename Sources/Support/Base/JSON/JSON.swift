@@ -187,7 +187,7 @@ extension JSON {
   package static func escape(_ text: borrowing Span<UInt8>, into output: inout [UInt8]) {
     let plainCount = plainByteCount(atStartOf: text)
     output.append(contentsOf: text.extracting(first: plainCount))
-    // Text that has one escape tends to have many, so copying the runs between them would be slower.
+    // Text with one escape tends to have many, so copying the runs between them would be slower.
     let sliceByteCount = 256
     for start in stride(from: plainCount, to: text.count, by: sliceByteCount) {
       let end = min(start + sliceByteCount, text.count)

@@ -36,7 +36,8 @@ extension JSON {
   /// Parses `bytes` as one or more JSON values, which share the limits.
   package static func sequence(decoding bytes: [UInt8], limits: Limits) throws(JSONError) -> [JSON]
   {
-    var (reader, values) = (JSONReader(bytes, limits), [JSON]())
+    var reader = JSONReader(bytes, limits)
+    var values = [JSON]()
     repeat {
       values.append(try reader.parseValue(depth: 0))
       reader.skipWhitespace()

@@ -78,7 +78,8 @@ package struct File: ~Copyable, Sendable {
   /// The birth time is in nanoseconds since the Unix epoch, or 0 if the file system doesn't record
   /// it.
   package func identity() throws(SystemError) -> (inode: UInt64, birth: UInt64) {
-    var (inode, birth): (UInt64, UInt64) = (0, 0)
+    var inode: UInt64 = 0
+    var birth: UInt64 = 0
     // SAFETY: the call writes only to `inode` and `birth`.
     guard unsafe roost_file_identity(fd, &inode, &birth) == 0 else {
       throw SystemError("stat \(name)")

@@ -50,7 +50,8 @@ extension ArraySlice<UInt8> {
 
   /// The most elements that a lenient parser can find, which is one per two bytes that aren't DER.
   var maxElementCount: Int {
-    var (total, pending) = (0, [self])
+    var total = 0
+    var pending = [self]
     while var bytes = pending.popLast() {
       guard case (let tag?, let byteCount) = (bytes.first, bytes.count) else { continue }
       let contents = try? bytes.take(nil)

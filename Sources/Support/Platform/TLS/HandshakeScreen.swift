@@ -45,7 +45,8 @@ struct HandshakeScreen {
       if !body.isEmpty { try checkExtensions(body.takeVector(2)) }
     case 11:  // Certificate: TLS 1.3 adds a context, and extensions after each certificate.
       if isTLS13 { _ = try body.takeVector(1) }
-      var (list, chain) = (try body.takeVector(3), [Bytes]())
+      var list = try body.takeVector(3)
+      var chain = [Bytes]()
       while !list.isEmpty {
         chain.append(try list.takeVector(3))
         if isTLS13 { try checkExtensions(list.takeVector(2)) }
@@ -93,7 +94,8 @@ struct HandshakeScreen {
   private mutating func checkExtensions(_ extensions: Bytes) throws(TLSError) {
     var extensions = extensions
     while !extensions.isEmpty {
-      let (type, value) = try (extensions.takeInteger(2), extensions.takeVector(2))
+      let type = try extensions.takeInteger(2)
+      let value = try extensions.takeVector(2)
       switch type {
       // Padding, tickets, key shares, and the types that OpenSSL skips or treats as opaque.
       case 21, 35, 41, 51, 52...: heldByteCount += value.count

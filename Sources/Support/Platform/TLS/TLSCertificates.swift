@@ -40,7 +40,8 @@ package struct TLSCertificates: Sendable {
   ) throws(TLSError) -> TLSContext {
     let context = try TLSContext(files, for: side)
     guard let path = files.certificate?.path else { return context }
-    var (screen, loader) = (HandshakeScreen(), TLSLoader(library: context.library))
+    var screen = HandshakeScreen()
+    let loader = TLSLoader(library: context.library)
     do throws(TLSError) {
       try screen.check(chain: loader.presentedChain(of: context.context))
     } catch {

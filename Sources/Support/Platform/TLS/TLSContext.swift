@@ -150,7 +150,8 @@ package final class TLSContext: @unchecked Sendable {
     _ selected: UnsafeMutablePointer<UnsafePointer<UInt8>?>?,
     _ selectedLength: UnsafeMutablePointer<UInt8>?
   ) -> Int32 {
-    let (success, noMatch): (Int32, Int32) = (0, 3)
+    let success: Int32 = 0
+    let noMatch: Int32 = 3
     guard let offered = unsafe offered else { return noMatch }
     // SAFETY: `offered` holds `count` bytes of length-prefixed protocol names.
     let bytes = unsafe UnsafeBufferPointer(start: offered, count: count)

@@ -115,7 +115,8 @@ package final class TLSSession {
       guard isSent == 0, kind == Int32(Code.handshake), let owner = unsafe owner else { return }
       let session = unsafe Unmanaged<TLSSession>.fromOpaque(owner).takeUnretainedValue()
       let buffer = unsafe UnsafeMutableRawBufferPointer(start: start, count: count)
-      let (message, isTLS13) = (unsafe [UInt8](buffer), version == TLSContext.tls13)
+      let message = unsafe [UInt8](buffer)
+      let isTLS13 = version == TLSContext.tls13
       do throws(TLSError) {
         try session.screen.check(message[4...], type: message[0], isTLS13: isTLS13)
       } catch {
@@ -208,7 +209,9 @@ package final class TLSSession {
     bufferSize = max(bufferSize, min(count, Self.maxChunkSize))
     // SAFETY: all ranges are in bounds, and plaintext never overwrites unconsumed ciphertext.
     return unsafe buffer.withUnsafeMutableBytes { rawBuffer in
-      var (plaintextCount, offset, controlRecordCount) = (0, start, 0)
+      var plaintextCount = 0
+      var offset = start
+      var controlRecordCount = 0
       do throws(SystemError) {
         while offset < start + count, !receivedCloseNotify {
           let limit =

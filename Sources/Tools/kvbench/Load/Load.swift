@@ -76,7 +76,8 @@ final class Load {
   /// Adds `count` connections, distributed round-robin across `endpoints`.
   func addConnections(_ count: Int, to endpoints: [SocketAddress], areWatchers: Bool = false) {
     for offset in 0..<count {
-      let (index, address) = (connections.count, endpoints[offset % endpoints.count])
+      let index = connections.count
+      let address = endpoints[offset % endpoints.count]
       let connection = options.system.connectionType.init(
         load: self,
         index: index,

@@ -66,8 +66,12 @@ struct LoadOptions: Sendable {
     self.workload = workload
     switch workload {
     case .contendedLock: clients = 50
-    case .lease: (clients, connections) = (64, 64)
-    case .load: (clients, keys) = (1000, 1_000_000)
+    case .lease:
+      clients = 64
+      connections = 64
+    case .load:
+      clients = 1000
+      keys = 1_000_000
     case .fill: clients = 500
     default: break
     }

@@ -32,7 +32,9 @@ extension Span<UInt8> {
 
   /// Parses a decimal integer with an optional minus sign at `start`.
   func decimal(from start: Int) -> Int {
-    var (index, isNegative, number) = (start, false, 0)
+    var index = start
+    var isNegative = false
+    var number = 0
     if index < count, self[index] == UInt8(ascii: "-") {
       isNegative = true
       index += 1

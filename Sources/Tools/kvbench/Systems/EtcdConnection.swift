@@ -103,7 +103,8 @@ final class EtcdConnection: BenchConnection {
 
   /// Encodes a put directly into the output buffer, since this is the hot path.
   private func sendPut(_ slot: Int, _ key: UInt64) {
-    let (keyBytes, valueBytes) = (load.options.keyBytes, load.options.valueBytes)
+    let keyBytes = load.options.keyBytes
+    let valueBytes = load.options.valueBytes
     let keyFieldSize = 1 + Cursor.varintByteCount(keyBytes) + keyBytes
     let messageSize = keyFieldSize + 1 + Cursor.varintByteCount(valueBytes) + valueBytes
     guard 5 + messageSize <= Self.maxFrameSize else { return sendLargePut(slot, key) }
@@ -223,7 +224,8 @@ final class EtcdConnection: BenchConnection {
 
   override func subscribe(_ count: Int) throws(LoadError) {
     for _ in 0..<count {
-      var (createRequest, message): ([UInt8], [UInt8]) = ([], [])
+      var createRequest: [UInt8] = []
+      var message: [UInt8] = []
       createRequest.append(field: 1, load.keyBytes(0))
       message.append(field: 1, createRequest)
       if let watchStream {
@@ -241,7 +243,8 @@ final class EtcdConnection: BenchConnection {
     while bytes.count - offset >= 9 {
       let length = Int(bytes.bigEndian32(at: offset) >> 8)
       guard bytes.count - offset >= 9 + length else { break }
-      let (kind, flags) = (bytes[offset + 3], bytes[offset + 4])
+      let kind = bytes[offset + 3]
+      let flags = bytes[offset + 4]
       let stream = bytes.bigEndian32(at: offset + 5) & 0x7FFF_FFFF
       let payload = bytes.extracting((offset + 9)..<(offset + 9 + length))
       offset += 9 + length

@@ -29,7 +29,8 @@ extension Cursor {
   }
 
   static func varintByteCount(_ number: Int) -> Int {
-    var (remaining, count) = (number, 1)
+    var remaining = number
+    var count = 1
     while remaining >= 128 {
       remaining >>= 7
       count += 1

@@ -46,7 +46,8 @@ final class RedisConnection: BenchConnection {
   }
 
   private func sendPut(_ key: UInt64) {
-    let (keyBytes, valueBytes) = (load.options.keyBytes, load.options.valueBytes)
+    let keyBytes = load.options.keyBytes
+    let valueBytes = load.options.valueBytes
     var cursor = output.grow(by: 2 * (keyBytes + valueBytes) + 96 + waitCommand.count)
     cursor.write("*3\r\n$3\r\nSET\r\n")
     cursor.writeBulk(keyBytes) { $0.writeKey(key, byteCount: keyBytes) }

@@ -75,7 +75,8 @@ final class RoostConnection: BenchConnection {
 
   /// Encodes a put or its state machine command in place, since this is the hot path.
   private func sendPut(_ slot: Int) {
-    let (keyBytes, valueBytes) = (load.options.keyBytes, load.options.valueBytes)
+    let keyBytes = load.options.keyBytes
+    let valueBytes = load.options.valueBytes
     // Both commands have eight bytes of tags and lengths.
     let bodySize = 24 + 8 + keyBytes + valueBytes
     var cursor = output.grow(by: FrameHeader.byteCount + bodySize)

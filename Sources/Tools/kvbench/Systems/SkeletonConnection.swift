@@ -7,7 +7,8 @@
 final class SkeletonConnection: BenchConnection {
   override func send(_ slot: Int) throws(LoadError) {
     let isPut = load.slots[slot].work == .put
-    let (keyBytes, valueBytes) = (load.options.keyBytes, isPut ? load.options.valueBytes : 0)
+    let keyBytes = load.options.keyBytes
+    let valueBytes = isPut ? load.options.valueBytes : 0
     var cursor = output.grow(by: 16 + keyBytes + valueBytes)
     cursor.write(UInt32(12 + keyBytes + valueBytes))
     cursor.write(UInt32(slot / load.workConnectionCount))

@@ -151,7 +151,8 @@ enum BackupCommands {
     }
     func requireIdentity(_ identity: UInt64) throws {
       guard identity != new.identity else { return }
-      let (old, new) = (ClusterIdentity(identity), ClusterIdentity(new.identity))
+      let old = ClusterIdentity(identity)
+      let new = ClusterIdentity(new.identity)
       throw refusal(
         "it has identity \(old), but this cluster has identity \(new)",
         "It is from another cluster, or from before this one was restored."

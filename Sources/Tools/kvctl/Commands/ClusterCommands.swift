@@ -138,7 +138,8 @@ enum ClusterCommands {
   }
 
   private static func find(_ arguments: inout Arguments) throws -> (ClusterList, name: String) {
-    let (list, name) = try (ClusterList.read(), arguments.next("CLUSTER"))
+    let list = try ClusterList.read()
+    let name = try arguments.next("CLUSTER")
     guard list[name] != nil else { throw Diagnostic.notFound("saved cluster not found: \(name)") }
     return (list, name)
   }

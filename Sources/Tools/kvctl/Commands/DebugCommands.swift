@@ -63,7 +63,8 @@ enum DebugCommands {
     var report = Report(
       .members(("state", .string(name)), ("lines", isDump ? nil : .strings(lines)))
     )
-    (report.lines, report.exitCode) = (lines, exitCode)
+    report.lines = lines
+    report.exitCode = exitCode
     return report
   }
 

@@ -29,7 +29,9 @@ enum ExportCommand {
       keyCount: query.revision == 0 ? try await cluster.count(keys) : nil
     )
     defer { progress.clear() }
-    var (revision, leasedCount, byteCount): (UInt64, UInt64, UInt64) = (0, 0, 0)
+    var revision: UInt64 = 0
+    var leasedCount: UInt64 = 0
+    var byteCount: UInt64 = 0
     try await cluster.forEachPage(of: keys, query) { entries, pageRevision in
       revision = pageRevision
       var lines: [UInt8] = []

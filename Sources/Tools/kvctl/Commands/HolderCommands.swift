@@ -48,7 +48,8 @@ enum HolderCommands {
 
   private static func list(_ cluster: ClusterClient) async throws -> Report {
     var rows = Rows("locks", ["LOCK", "HOLDER", "AGE", "WAITERS", "MAX WAIT", "NEXT"])
-    var (heldCount, waiterCount): (UInt64, UInt64) = (0, 0)
+    var heldCount: UInt64 = 0
+    var waiterCount: UInt64 = 0
     var start: [UInt8] = []
     while case .locks(let page) = try await cluster.inspect(.locks(from: start, limit: 250)),
       let last = page.last

@@ -45,7 +45,10 @@ enum InitCommand {
     if let path { request.backupByteCount = try size(ofBackup: path) }
     let timeout = original.configuration.failsFast ? .seconds(10) : original.configuration.timeout
     // A token would replace the certificate, and an empty cluster knows no tokens.
-    let target = original.with { ($0.tokenFile, $0.failsFast) = (nil, true) }
+    let target = original.with {
+      $0.tokenFile = nil
+      $0.failsFast = true
+    }
     let cluster = try ClusterClient(target.configuration)
     var creation = ClusterCreation(cluster, request, backupPath: path, timeout: timeout)
     try await creation.run()

@@ -149,7 +149,8 @@ enum KeyCommands {
     let entry = try await target.run { try await $0.get(key, consistency, at: revision) }
     guard let entry else { throw Diagnostic.keyNotFound(key) }
     var report = Report(entry.wire.json)
-    (report.value, report.name) = (entry.value, Escaping.field(key))
+    report.value = entry.value
+    report.name = Escaping.field(key)
     return report
   }
 
@@ -187,7 +188,8 @@ enum KeyCommands {
     query.isReverse = arguments.flag("reverse")
     query.keysOnly = Output.format == .name
     let onlyCount = arguments.flag("count")
-    let (start, end) = (arguments.bytes(of: "from-key"), arguments.bytes(of: "to-key"))
+    let start = arguments.bytes(of: "from-key")
+    let end = arguments.bytes(of: "to-key")
     let keys = range(prefix, from: start, to: end)
     try arguments.finish()
     return try await target.run(reportsDelay: false) { cluster in

@@ -26,7 +26,8 @@ enum ListCommand {
     var query = PageQuery()
     query.consistency = try KeyCommands.consistency(&arguments)
     if arguments.flag("tree") {
-      (query.keysOnly, query.includesValueSizes) = (true, arguments.flag("size"))
+      query.keysOnly = true
+      query.includesValueSizes = arguments.flag("size")
       return try await target.run { try await KeyTree.report(below: prefix, query, in: $0) }
     }
     try arguments.finish()
@@ -40,7 +41,8 @@ enum ListCommand {
         case .directory(let prefix, let count):
           rows.add([.bytes(prefix), .number(UInt64(count)), .none, .none], describe(item))
         case .key(let entry):
-          let (size, revision) = (UInt64(entry.value.count), entry.modified.rawValue)
+          let size = UInt64(entry.value.count)
+          let revision = entry.modified.rawValue
           rows.add([.bytes(item.name), .number(1), .size(size), .number(revision)], describe(item))
         }
       }

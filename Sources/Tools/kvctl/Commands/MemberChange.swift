@@ -95,7 +95,8 @@ struct MemberChange {
         for: error,
         partialOutcome: waits + ["the change may have taken effect, or may do so later"]
       )
-      (diagnostic.exitCode, diagnostic.hint) = (ExitCode.unknownOutcome, target.hint("member list"))
+      diagnostic.exitCode = ExitCode.unknownOutcome
+      diagnostic.hint = target.hint("member list")
       return diagnostic
     }
     if error.code == .timedOut, let current, current.leader == nil {
@@ -150,7 +151,8 @@ struct MemberChange {
 
   /// Adds nodes in a single membership change.
   func add(_ addresses: [String], as role: MembershipRole) async throws -> Report {
-    var (ids, updates): ([MemberID], [MembershipUpdate]) = ([], [])
+    var ids: [MemberID] = []
+    var updates: [MembershipUpdate] = []
     for case .name(let name)? in addresses.map(Destination.init) { Resolver.shared.prefetch(name) }
     for address in addresses {
       let node = try await joinableNode(at: address)

@@ -31,7 +31,8 @@ enum StatusCommand {
     report.exitCode =
       isSplit ? ExitCode.failed : diagnosis.isAvailable ? ExitCode.success : ExitCode.noQuorum
     guard report.json == nil else { return report }
-    (report.lines, report.rows) = (headline(diagnosis), nodes(diagnosis))
+    report.lines = headline(diagnosis)
+    report.rows = nodes(diagnosis)
     report.footer = totals(diagnosis)
     if Output.format == .table {
       if diagnosis.severity != nil { report.hint = target.hint("doctor") }

@@ -79,7 +79,8 @@ enum TransactionCommand {
   ]
 
   static func parse(_ lines: [[UInt8]]) throws(UsageError) -> TransactionRequest {
-    var (request, alternative) = (TransactionRequest(), TransactionRequest())
+    var request = TransactionRequest()
+    var alternative = TransactionRequest()
     var isEmpty = true
     for line in lines where line.first(where: { $0 > 32 }) != UInt8(ascii: "#") {
       let tokens = try tokenize(line)

@@ -68,7 +68,8 @@ enum UpgradeCommands {
       rows.add([node.address, "\(node.id)", level].map(Field.text), node.json)
     }
     let latest = status.nodes.max { $0.applied < $1.applied }
-    let (level, isHeld) = (latest?[.featureLevel] ?? 0, latest?[.isLevelHeld] == 1)
+    let level = latest?[.featureLevel] ?? 0
+    let isHeld = latest?[.isLevelHeld] == 1
     rows.members = [.init("featureLevel", .number(level)), .init("held", .bool(isHeld))]
     var report = Report(rows)
     report.notes = [

@@ -114,7 +114,8 @@ enum UserCommands {
     rows.members = [.init("authEnabled", .bool(isEnabled))]
     var report = Report(rows)
     if !isEnabled, Output.format == .table {
-      (report.notes, report.hint) = ([AuthCommands.disabledText], target.hint("auth enable"))
+      report.notes = [AuthCommands.disabledText]
+      report.hint = target.hint("auth enable")
     }
     return report
   }

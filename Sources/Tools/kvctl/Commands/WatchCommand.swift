@@ -78,7 +78,8 @@ enum WatchCommand {
           next += 1
         }
       } catch is CancellationError {
-        (report.exitCode, report.hint) = (130, target.hint("watch \(selection) --from \(next)"))
+        report.exitCode = 130
+        report.hint = target.hint("watch \(selection) --from \(next)")
       }
       return report
     }
@@ -95,7 +96,8 @@ enum WatchCommand {
     let cluster = try ClusterClient(target.configuration)
     var environment = try target.childEnvironment()
     var query = PageQuery()
-    (query.limit, query.keysOnly) = (1, !passesValue)
+    query.limit = 1
+    query.keysOnly = !passesValue
     var page = try await cluster.page(keys, query)
     var delay = Duration.zero
     for run in 0..<limit {

@@ -29,7 +29,9 @@ enum WorkloadCommand {
   private static func run(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
     let directory = try arguments.next("DIR")
     let retryingTarget = target.with {
-      ($0.sessionLifetime, $0.timeout, $0.failsFast) = (.seconds(10), .seconds(60), false)
+      $0.sessionLifetime = .seconds(10)
+      $0.timeout = .seconds(60)
+      $0.failsFast = false
     }
     return try await retryingTarget.run(reportsDelay: false) { cluster in
       let tracker = WorkloadTracker()

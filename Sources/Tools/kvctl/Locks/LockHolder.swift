@@ -96,7 +96,8 @@ actor LockHolder {
       let holder = try LockHolder(sessionTarget, gracePeriod: ttl / 10)
       return Report(exitCode: try await holder.hold(locks, timeout, command, atLeast: minHold))
     } catch let error as RoostError where error.code == .deadlock {
-      let (message, outcome) = ("cannot acquire the lock: \(error)", "the command was not started")
+      let message = "cannot acquire the lock: \(error)"
+      let outcome = "the command was not started"
       throw Diagnostic(message, ExitCode.lockBusy, code: error.code.rawValue, details: [outcome])
     } catch let error as RoostError {
       var diagnostic = target.diagnostic(for: error)

@@ -22,8 +22,11 @@ struct Diagnostic: Error {
     details: [String] = [],
     hint: String? = nil
   ) {
-    (self.message, self.exitCode, self.code) = (message, exitCode, code)
-    (self.details, self.hint) = (details, hint)
+    self.message = message
+    self.exitCode = exitCode
+    self.code = code
+    self.details = details
+    self.hint = hint
     isOutcomeUnknown = exitCode == ExitCode.unknownOutcome
   }
 

@@ -39,7 +39,8 @@ struct ProgressMeter {
   mutating func add(_ count: Int) { show(self.count + count, of: total) }
 
   mutating func show(_ count: Int, of total: Int?) {
-    (self.count, self.total) = (count, total)
+    self.count = count
+    self.total = total
     let now = ContinuousClock.now
     guard now >= nextUpdate else { return }
     nextUpdate = now + .seconds(line.isVisible ? 1 : 10)

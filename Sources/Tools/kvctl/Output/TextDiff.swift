@@ -25,7 +25,8 @@ enum TextDiff {
       }
     }
     var lines: [String] = []
-    var (oldIndex, newIndex) = (0, 0)
+    var oldIndex = 0
+    var newIndex = 0
     while oldIndex < oldLines.count || newIndex < newLines.count {
       if removed.contains(oldIndex) {
         lines.append("-" + oldLines[oldIndex])

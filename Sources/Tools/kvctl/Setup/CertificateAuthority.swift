@@ -98,7 +98,8 @@ struct CertificateAuthority {
     extensions: [String],
     isSelfSigned: Bool
   ) throws {
-    let (newKey, newCertificate) = (stem + ".key.new", stem + ".pem.new")
+    let newKey = stem + ".key.new"
+    let newCertificate = stem + ".pem.new"
     defer { for path in [newKey, newCertificate] { WholeFile.remove(path) } }
     // An empty config file keeps the system's defaults from adding extensions.
     var request = ["req", "-config", "/dev/null", "-x509", "-nodes", "-days", "\(days)"]

@@ -52,7 +52,8 @@ struct Registration {
         }
         guard try await cluster.get(key) == nil else { return }
         var options = flags.options
-        (options.condition, options.expiration) = (.absent, .lease(lease))
+        options.condition = .absent
+        options.expiration = .lease(lease)
         _ = try await cluster.put(key, value, options)
         Output.note("\(Escaping.field(key)) was missing and has been written again")
       }

@@ -71,7 +71,8 @@ struct ClusterRenderer {
         latency, rates("requests") { $0.reads &+ $0.writes }, rates("errors", \.errors), axis,
       ]
     var lines = [headline, summary, versions]
-    let (problems, history) = (problems, history)
+    let problems = problems
+    let history = history
     let usesSpacing = limit >= lines.count + sparklines.count + problems.count + 4
     if usesSpacing { lines.append(StyledLine()) }
     lines += sparklines

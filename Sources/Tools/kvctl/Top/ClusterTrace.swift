@@ -43,7 +43,8 @@ struct ClusterTrace {
 
   /// Records a diagnosis received at `now`, in nanoseconds on any monotonic clock.
   mutating func record(_ diagnosis: Diagnosis, at now: UInt64) {
-    (self.diagnosis, lastUpdateTime) = (diagnosis, now)
+    self.diagnosis = diagnosis
+    lastUpdateTime = now
     for node in diagnosis.cluster.nodes {
       for (previous, sample) in zip(node.samples.prefix(1) + node.samples, node.samples) {
         let time = now - min(now, UInt64(sample.ageMilliseconds) * 1_000_000)

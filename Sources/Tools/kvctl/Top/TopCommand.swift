@@ -101,7 +101,12 @@ struct TopCommand {
       cursorOffset = cursorOffset.flatMap { $0 > 0 ? $0 - 1 : nil }
     case [Key.suspend]: Terminal.suspend()
     case [UInt8(ascii: " ")]:
-      if pausedState == nil { freeze() } else { (pausedState, cursorOffset) = (nil, nil) }
+      if pausedState == nil {
+        freeze()
+      } else {
+        pausedState = nil
+        cursorOffset = nil
+      }
     default:
       // A single read can contain several key presses.
       let quitKeys = [UInt8(ascii: "q"), UInt8(ascii: "Q"), Key.interrupt]

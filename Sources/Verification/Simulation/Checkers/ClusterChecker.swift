@@ -226,7 +226,8 @@ struct ClusterChecker {
     let (first, problem) = record.recordChanges(oracle)
     if let problem { return problem }
     for index in first..<max(first, record.changes.count) {
-      let (change, previous) = (record.changes[index], record.entry(before: index))
+      let change = record.changes[index]
+      let previous = record.entry(before: index)
       if let problem = locks.observe(change, previous: previous, at: entry.time) { return problem }
     }
     let replacedByteCount = record.changes.indices[first...].reduce(0) { sum, index in

@@ -23,7 +23,10 @@ struct FootprintChecker {
     entryByteCount: Int,
     replacedByteCount: Int
   ) -> String? {
-    if state.storageQuota < quota { (inheritedFootprint, capacity) = (state.footprint, 0) }
+    if state.storageQuota < quota {
+      inheritedFootprint = state.footprint
+      capacity = 0
+    }
     quota = state.storageQuota
     guard quota < .max else { return nil }
     capacity = max(capacity, quota, state.storageUsage)

@@ -41,7 +41,8 @@ struct RestoreChecker {
   /// Returns a violation if the retry of a one-shot request doesn't get its original reply.
   private func checkRetries() -> String? {
     for request in retriableRequests {
-      let (actual, expected) = (retry(request, on: restored), retry(request, on: model.oracle))
+      let actual = retry(request, on: restored)
+      let expected = retry(request, on: model.oracle)
       // A backup omits the replies that contain values.
       guard actual != expected, actual != Failure(.alreadyAcknowledged).encoded() else { continue }
       return "a retry returned \(ClusterChecker.describe(actual)), "
@@ -51,7 +52,9 @@ struct RestoreChecker {
   }
 
   private func retry(_ request: [UInt8], on state: ReplicatedState) -> [UInt8] {
-    var (state, output, payload) = (state, AppliedOutput(), [UInt8]())
+    var state = state
+    var output = AppliedOutput()
+    var payload = [UInt8]()
     payload.append(prefixed: request)
     state.apply(payload, at: model.commitIndex.next, time: state.time, into: &output)
     return [UInt8](output.replyBytes[output.replyRange(0)])

@@ -200,7 +200,8 @@ extension SimulatedCluster {
   private func serverSettings(of node: SimulatedNode) -> ServerSettings {
     var settings = plan.server
     settings.makeEtcdSnapshot = EtcdSnapshotStream.make
-    (settings.id, settings.cluster) = (node.id, clusterID)
+    settings.id = node.id
+    settings.cluster = clusterID
     settings.frontends = frontends
     if node.index < plan.bootstrapMemberCount {
       settings.creationMode = creationMode(of: node)

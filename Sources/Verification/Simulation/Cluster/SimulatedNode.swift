@@ -89,8 +89,11 @@ final class SimulatedNode {
   func swapDisk(for other: RemovedDisk?) -> RemovedDisk {
     let removed = RemovedDisk(disk: disk, durability: durability, incarnation: incarnation)
     if let other {
-      (disk, durability, incarnation) = (other.disk, other.durability, other.incarnation)
-      (hasTemporaryDisk, identity) = (false, .zero)
+      disk = other.disk
+      durability = other.durability
+      incarnation = other.incarnation
+      hasTemporaryDisk = false
+      identity = .zero
     } else {
       replaceDisk()
     }

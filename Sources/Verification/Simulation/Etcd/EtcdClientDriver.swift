@@ -243,7 +243,8 @@ final class EtcdClientDriver: TextClientDriver {
     to method: LeaseMethod,
     sentAt time: UInt64
   ) {
-    let (id, ttl) = (response.integer(2), response.integer(3))
+    let id = response.integer(2)
+    let ttl = response.integer(3)
     switch method {
     case .grant: lease = SimulatedEtcdLease(id: id, ttl: ttl, requestedAt: time)
     case .revoke:

@@ -104,7 +104,8 @@ struct SimulatedGRPCChannel {
     input += bytes
     var events: [Event] = []
     while input.count >= 9, input.count >= 9 + Self.integer(input[..<3]) {
-      let (type, flags) = (FrameType(rawValue: input[3]), input[4])
+      let type = FrameType(rawValue: input[3])
+      let flags = input[4]
       let stream = UInt32(Self.integer(input[5..<9]))
       let payload = Array(input[9..<9 + Self.integer(input[..<3])])
       input.removeFirst(9 + payload.count)

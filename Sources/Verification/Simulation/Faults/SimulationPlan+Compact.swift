@@ -48,8 +48,10 @@ extension SimulationPlan {
     conditions.delay = 50_000...random.draw(from: 1...10) * Self.millisecond
     if usesDatagrams {
       conditions.lossPermille = random.below(80)
-      (conditions.slowPermille, conditions.slowDelay) = (random.below(80), 200 * Self.millisecond)
-      (conditions.duplicationPermille, conditions.allowsReordering) = (random.below(80), true)
+      conditions.slowPermille = random.below(80)
+      conditions.slowDelay = 200 * Self.millisecond
+      conditions.duplicationPermille = random.below(80)
+      conditions.allowsReordering = true
     }
     if random.chance(1, in: 2) {
       // A lagging follower then catches up in small steps, while other messages overtake its log.

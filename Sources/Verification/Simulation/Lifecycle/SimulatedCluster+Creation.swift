@@ -85,7 +85,8 @@ extension SimulatedCluster {
     }
     if command.endpoint != 0 { hit(.initForwarded) }
     attemptedIdentities.insert(reply.identity)
-    (command.request.identity, command.request.offset) = (reply.identity, reply.offset)
+    command.request.identity = reply.identity
+    command.request.offset = reply.offset
     let partSize = min(backupFile.count / Int(operatorRandom.draw(from: 1...8)) + 1, 1 << 16)
     command.request.part =
       reply.stage == .receiving ? Array(backupFile[Int(reply.offset)...].prefix(partSize)) : []

@@ -114,7 +114,8 @@ extension SimulatedCluster {
 
   /// Puts a value into the history and a stored reply, and returns it if it was deleted.
   private func writeAndDeleteValue(with client: OperatorClient) -> [UInt8]? {
-    let (key, value) = (Array("\(OperatorClient.keyPrefix)gone".utf8), Array("a secret".utf8))
+    let key = Array("\(OperatorClient.keyPrefix)gone".utf8)
+    let value = Array("a secret".utf8)
     _ = client.execute(.operation(.put(Put(key: key, value: value))))
     let delete = Delete(key: key, options: WriteOptions(wantsPrevious: true))
     guard case .deleted? = client.execute(.operation(.delete(delete))) else { return nil }
@@ -359,7 +360,8 @@ extension SimulatedCluster {
   }
 
   private func seed(fromBackup bytes: [UInt8], at wallClock: UInt64) throws -> ClusterSeed {
-    let (disk, name) = (SimulatedDisk(), "backup")
+    let disk = SimulatedDisk()
+    let name = "backup"
     try disk.tamper(.write(name, offset: 0, bytes: bytes))
     var content = try BackupContent(of: name, in: disk, machine: restoringMachine)
     if content.state.status.changes > 0 || content.state.status.historyBytes > 0 {
@@ -381,9 +383,11 @@ extension SimulatedCluster {
       in: content.cluster,
       minBatchSize: 8
     )
-    var (bytes, budget) = ([UInt8](), WorkBudget.unlimited)
+    var bytes = [UInt8]()
+    var budget = WorkBudget.unlimited
     while !stream.isFinished { bytes += stream.next(&budget) }
-    let (disk, name) = (SimulatedDisk(), "backup")
+    let disk = SimulatedDisk()
+    let name = "backup"
     try disk.tamper(.write(name, offset: 0, bytes: Array(bytes.dropFirst(8))))
     return try .load(etcdSnapshot: name, in: disk, machine: restoringMachine)
   }

@@ -93,7 +93,8 @@ struct LockModel {
   /// `latest` is the old cluster's final model, which includes grants made after the backup.
   init(restoring restore: RestoreChecker, after latest: LockModel) {
     let old = restore.model.locks
-    let (oldTime, now) = (restore.model.oracle.time.rawValue, restore.restored.time.rawValue)
+    let oldTime = restore.model.oracle.time.rawValue
+    let now = restore.restored.time.rawValue
     lastToken = max(old.lastToken, latest.lastToken)
     sessions = old.sessions.mapValues { Expiry(ttl: $0.ttl, deadline: now) }
     for (token, grant) in old.grants {

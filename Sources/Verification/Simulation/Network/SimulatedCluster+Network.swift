@@ -16,7 +16,8 @@ extension SimulatedCluster {
   /// Completes the TCP handshake, or schedules a retry if the destination is unreachable.
   func finishDialing(_ connection: SimulatedConnection) {
     guard connection.initiator.isOpen else { return }
-    let (from, to) = (connection.upstream.from, connection.upstream.to)
+    let from = connection.upstream.from
+    let to = connection.upstream.to
     let node = nodes[to]
     guard !network.isBlocked(from: from, to: to), !network.isBlocked(from: to, to: from),
       node.hasPower
@@ -168,7 +169,8 @@ extension SimulatedCluster {
     else {
       return
     }
-    var (target, targetFlow) = (connection, flow)
+    var target = connection
+    var targetFlow = flow
     if process.connections[connection.end(at: flow.to)?.token ?? .max] !== connection {
       let newestConnection = process.connections.values.filter {
         $0.upstream.from == flow.from && $0.upstream.to == flow.to && $0.upstream.hasSentHandshake
@@ -176,7 +178,8 @@ extension SimulatedCluster {
       let identities = [flow.senderIdentity, nodes[flow.from].identity, nodes[flow.to].identity]
       guard let newestConnection, Set(identities).subtracting([.zero]).count <= 1 else { return }
       hit(.packetFromBeforeRestart)
-      (target, targetFlow) = (newestConnection, newestConnection.upstream)
+      target = newestConnection
+      targetFlow = newestConnection.upstream
     }
     targetFlow.deliver(chunk)
     post(.readable(target), to: nodes[flow.to])

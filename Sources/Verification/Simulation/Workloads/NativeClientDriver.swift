@@ -43,7 +43,8 @@ final class NativeClientDriver: ClientDriver {
   func adopt(_ client: SimulatedClient) {
     cluster.hit(.clientSurvivedRestore)
     clients.append(client)
-    (client.formerSession, client.nextTick) = (client.machine.openSession, .max)
+    client.formerSession = client.machine.openSession
+    client.nextTick = .max
     for id in client.watches.keys.sorted() {
       client.watches[id] = cluster.watches.count
       let request = WatchRequest(watch: 0, range: .all)

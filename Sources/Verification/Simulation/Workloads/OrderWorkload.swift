@@ -44,8 +44,11 @@ enum OrderWorkload {
       }
       return page.count
     }
-    let (keys, jobs, accepted) = (count(keyPrefix), count(jobPrefix), state.counters.map(\.version))
-    let (orders, shipments) = (accepted[Int(orderCounter)], accepted[Int(shipmentCounter)])
+    let keys = count(keyPrefix)
+    let jobs = count(jobPrefix)
+    let accepted = state.counters.map(\.version)
+    let orders = accepted[Int(orderCounter)]
+    let shipments = accepted[Int(shipmentCounter)]
     guard keys != orders || jobs + shipments != orders else { return nil }
     return "\(orders) orders have \(keys) keys, \(jobs) jobs, and \(shipments) shipments"
   }

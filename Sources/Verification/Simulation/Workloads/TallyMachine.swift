@@ -81,7 +81,8 @@ struct TallyMachine: StateMachine {
 
   static func outcome(in bytes: [UInt8]) -> RegisterCall.Outcome? {
     guard let report = try? Report(decoding: bytes) else { return nil }
-    let (total, version) = (report.value.total, report.value.version)
+    let total = report.value.total
+    let version = report.value.version
     guard report.isWrite else { return .observed(RegisterState(value: total, version: version)) }
     return .written(version: version, number: total)
   }

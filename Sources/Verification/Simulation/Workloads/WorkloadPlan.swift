@@ -189,7 +189,8 @@ package struct WorkloadPlan: Equatable, Sendable {
   static func lockName(_ index: UInt64) -> [UInt8] { Array("lock \(index)".utf8) }
 
   static func fencedPut(_ fence: Fence) -> CallKind {
-    let (key, options) = (Array("g".utf8) + fence.lock, WriteOptions(fence: fence))
+    let key = Array("g".utf8) + fence.lock
+    let options = WriteOptions(fence: fence)
     let put = Put(key: key, value: value(fence.token, padding: 0), options: options)
     return .command(.operation(.put(put)))
   }

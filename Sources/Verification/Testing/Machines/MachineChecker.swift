@@ -117,9 +117,8 @@ struct MachineChecker {
 
   private mutating func compare(query: [UInt8]) throws {
     guard comparesQueries, let restored else { return }
-    let (expected, actual) = (
-      original.answer(query, at: queryContext), restored.answer(query, at: queryContext)
-    )
+    let expected = original.answer(query, at: queryContext)
+    let actual = restored.answer(query, at: queryContext)
     guard expected != actual else { return }
     // A query may list a dictionary in hash order, which isn't the snapshot's fault.
     let parts = try snapshot(of: original)
@@ -185,7 +184,8 @@ struct MachineChecker {
   }
 
   private func snapshot(of machine: any InspectableMachine) throws -> [[UInt8]] {
-    var (iterator, parts) = (machine.makeParts(), [[UInt8]]())
+    var iterator = machine.makeParts()
+    var parts = [[UInt8]]()
     do { while let part = try iterator.next() { parts.append(part) } } catch {
       throw violation(.invalidSnapshot, "cannot encode its snapshot: \(error)")
     }
@@ -211,7 +211,9 @@ struct MachineChecker {
   /// Switches to the next version, checking that it can continue from the log and from a snapshot.
   mutating func upgrade(to next: MachineType) throws {
     try checkpoint()
-    let (oldType, oldName, parts) = (type, original.name, try snapshot(of: original))
+    let oldType = type
+    let oldName = original.name
+    let parts = try snapshot(of: original)
     type = next
     let newName = next.makeInstance().name
     guard oldName == newName || oldName.isEmpty || newName.isEmpty else {

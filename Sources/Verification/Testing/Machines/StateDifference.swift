@@ -49,7 +49,8 @@ struct StateDifference: CustomStringConvertible {
   ///
   /// Class instances and closures are ignored, because they can't be compared by value.
   static func between(_ expected: Any, and actual: Any, at path: String = "") -> StateDifference? {
-    let (left, right) = (Mirror(reflecting: expected), Mirror(reflecting: actual))
+    let left = Mirror(reflecting: expected)
+    let right = Mirror(reflecting: actual)
     guard left.displayStyle != .class else { return nil }
     func wholeValue() -> StateDifference {
       let subject = path.isEmpty ? "the state" : "`\(path)`"
@@ -61,7 +62,8 @@ struct StateDifference: CustomStringConvertible {
     // Don't point into the private properties of a type such as `Date`.
     let isOpaque = left.displayStyle == .struct && !path.isEmpty && !(expected is any EntryList)
     if isDifferent == true, isOpaque || left.displayStyle == .set { return wholeValue() }
-    let (leftChildren, rightChildren) = (children(of: expected), children(of: actual))
+    let leftChildren = children(of: expected)
+    let rightChildren = children(of: actual)
     guard leftChildren.map(\.label) == rightChildren.map(\.label) else { return wholeValue() }
     for (leftChild, rightChild) in zip(leftChildren, rightChildren) {
       let childPath = path.isEmpty ? String(leftChild.label.dropFirst()) : path + leftChild.label

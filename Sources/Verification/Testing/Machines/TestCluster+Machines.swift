@@ -60,7 +60,8 @@ extension TestCluster {
       let message = "the test cluster runs no state machine; use TestCluster.with(running:)"
       throw RoostError(.invalid, message)
     }
-    let (current, next) = (audit.type, try MachineType(machine))
+    let current = audit.type
+    let next = try MachineType(machine)
     guard next.version >= current.version else {
       let message = "cannot downgrade from version \(current.version) to version \(next.version)"
       throw RoostError(.invalid, message)

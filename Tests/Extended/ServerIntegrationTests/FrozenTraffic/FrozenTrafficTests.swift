@@ -44,7 +44,8 @@ import Testing
         network.write(bytes, to: 2, over: try #require(accepted))
         try network.run(for: .milliseconds(10))
       }
-      let (actual, log) = (state(of: network[2]), network[2].logLines)
+      let actual = state(of: network[2])
+      let log = network[2].logLines
       #expect(actual == lines.last?.bytes, "the follower of \(release) has another state: \(log)")
     }
   }

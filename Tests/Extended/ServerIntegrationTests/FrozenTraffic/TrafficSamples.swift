@@ -20,7 +20,10 @@ struct TrafficSamples {
     var correlationID: UInt64 = 0x0102
     let body: Body
 
-    init(_ kind: FrameKind, _ body: Body) { (self.kind, self.body) = (kind, body) }
+    init(_ kind: FrameKind, _ body: Body) {
+      self.kind = kind
+      self.body = body
+    }
 
     init(decoding input: inout Span<UInt8>) throws(WireError) {
       guard let header = try FrameHeader.next(in: &input, bodyLimit: FrameHeader.bodyLimit) else {
@@ -204,7 +207,8 @@ struct TrafficSamples {
   private mutating func addForwarding() {
     let update = MemberUpdate(NodeID(3), .voter, priority: 4, incarnation: 5, address: [6, 7])
     var change = MembershipChange([update])
-    (change.version, change.repliesImmediately) = (8, true)
+    change.version = 8
+    change.repliesImmediately = true
     add("admin.change", AdminRequest.change(change))
     add("admin.transfer", AdminRequest.transferLeadership(NodeID(3), term: Term(7)))
     add("admin.hold", AdminRequest.holdLevel(true))
@@ -220,14 +224,21 @@ struct TrafficSamples {
 
   private mutating func addCreation() {
     var notice = BootstrapNotice(incarnation: Incarnation(36), condition: .member)
-    (notice.identity, notice.receiverIncarnation) = (ClusterIdentity(37), Incarnation(38))
-    (notice.creationMode, notice.admitsAnonymousClients) = (.restore, true)
-    (notice.initialMembers, notice.membership) = ([NodeID(4), NodeID(5)], membership)
+    notice.identity = ClusterIdentity(37)
+    notice.receiverIncarnation = Incarnation(38)
+    notice.creationMode = .restore
+    notice.admitsAnonymousClients = true
+    notice.initialMembers = [NodeID(4), NodeID(5)]
+    notice.membership = membership
     add(.bootstrap, "notice", notice)
     var request = InitRequest()
-    (request.identity, request.members) = (identity, [NodeID(4): "m4", NodeID(5): "m5"])
-    (request.backupByteCount, request.revisionBump, request.salvages) = (60, 41, true)
-    (request.offset, request.part) = (42, [43, 44])
+    request.identity = identity
+    request.members = [NodeID(4): "m4", NodeID(5): "m5"]
+    request.backupByteCount = 60
+    request.revisionBump = 41
+    request.salvages = true
+    request.offset = 42
+    request.part = [43, 44]
     add(.forwardInit, "request", request)
     add(.forwardInitReply, "reply", InitReply(.receiving, "text", identity: identity, offset: 45))
   }
@@ -235,7 +246,8 @@ struct TrafficSamples {
   /// A joint membership in which one voter replaces another, after an earlier removal.
   private var membership: Membership {
     var old = Member(NodeID(4), incarnation: Incarnation(70), priority: 71, contact: [72])
-    (old.isCurrentVoter, old.targetRole) = (true, .removed)
+    old.isCurrentVoter = true
+    old.targetRole = .removed
     let new = Member(NodeID(5), incarnation: Incarnation(73), priority: 74, contact: [75])
     var joint = Membership(version: 76, phase: .joint, members: [old, new])
     joint.succeed(Membership(bootstrap: [Member(NodeID(1), contact: [77])], identity: identity))
@@ -244,17 +256,29 @@ struct TrafficSamples {
 
   private var status: NodeStatus {
     var status = NodeStatus()
-    (status.node, status.cluster, status.role) = (NodeID(4), ClusterID(7), .learner)
-    (status.term, status.leader, status.revision) = (Term(8), NodeID(9), Revision(10))
-    (status.firstIndex, status.lastIndex) = (LogIndex(11), LogIndex(14))
-    (status.committed, status.applied) = (LogIndex(13), LogIndex(12))
-    (status.nanosecondsSinceContact, status.uptimeNanoseconds) = (15, 16)
-    (status.journal, status.version, status.clusterName) = ("journal", "version", "name")
+    status.node = NodeID(4)
+    status.cluster = ClusterID(7)
+    status.role = .learner
+    status.term = Term(8)
+    status.leader = NodeID(9)
+    status.revision = Revision(10)
+    status.firstIndex = LogIndex(11)
+    status.lastIndex = LogIndex(14)
+    status.committed = LogIndex(13)
+    status.applied = LogIndex(12)
+    status.nanosecondsSinceContact = 15
+    status.uptimeNanoseconds = 16
+    status.journal = "journal"
+    status.version = "version"
+    status.clusterName = "name"
     status.clusterTime = ClusterTime(17)
     status[.keys] = 18
     var member = MemberSummary(id: NodeID(5), isVoter: true, address: "m5", matchIndex: LogIndex(6))
-    (member.targetRole, member.priority, member.incarnation) = (.removed, 19, 20)
-    (member.nanosecondsSinceContact, member.link.failureCount) = (21, 22)
+    member.targetRole = .removed
+    member.priority = 19
+    member.incarnation = 20
+    member.nanosecondsSinceContact = 21
+    member.link.failureCount = 22
     member.fault = .lagging
     // The bounds aren't sent, so both sides must agree on them.
     for bound in DurationHistogram.bucketBounds { member.link.roundTrips.add(bound) }
@@ -262,10 +286,19 @@ struct TrafficSamples {
     var event = NodeHistoryEvent(.elected, subject: NodeID(23), value: 24, durationNanoseconds: 25)
     event.ageNanoseconds = 26
     var sample = NodeSample()
-    (sample.isLeader, sample.term, sample.lastIndex) = (true, Term(27), LogIndex(28))
-    (sample.ageMilliseconds, sample.writes, sample.reads, sample.errors) = (29, 30, 31, 32)
-    (sample.medianMicroseconds, sample.p99Microseconds, sample.syncMicroseconds) = (33, 34, 35)
-    (status.members, status.historyEvents, status.samples) = ([member], [event], [sample])
+    sample.isLeader = true
+    sample.term = Term(27)
+    sample.lastIndex = LogIndex(28)
+    sample.ageMilliseconds = 29
+    sample.writes = 30
+    sample.reads = 31
+    sample.errors = 32
+    sample.medianMicroseconds = 33
+    sample.p99Microseconds = 34
+    sample.syncMicroseconds = 35
+    status.members = [member]
+    status.historyEvents = [event]
+    status.samples = [sample]
     status.alarms = [Alarm(.corrupt, member: 36)]
     status.initialPeers = [InitialPeer(id: NodeID(37), isReachable: true, address: "m37")]
     return status

@@ -10,7 +10,8 @@ enum GRPCFrames {
   }
 
   static func settings(window: UInt32) -> [UInt8] {
-    var (bytes, setting) = ([UInt8](), [0, 4] as [UInt8])
+    var bytes = [UInt8]()
+    var setting = [0, 4] as [UInt8]
     setting.append(bigEndian: window)
     bytes.appendFrame(.settings, stream: 0, setting)
     return bytes
@@ -24,7 +25,8 @@ enum GRPCFrames {
 
   /// Returns `count` calls that each send the same messages.
   static func calls(_ method: EtcdMethod, _ messages: [UInt8], count: UInt32 = 1) -> [UInt8] {
-    var (bytes, block) = ([UInt8](), [0x83] as [UInt8])
+    var bytes = [UInt8]()
+    var block = [0x83] as [UInt8]
     block.append(header: ":path", method.rawValue.utf8)
     block.append(header: "content-type", "application/grpc".utf8)
     block.append(header: "hasleader", "true".utf8)
@@ -99,7 +101,8 @@ extension GRPCFrames {
 
   fileprivate static var transport: [LedgerScenario] {
     let get = calls(.range, message(field(1, "k")))
-    var (partial, indexed) = ([UInt8](), [UInt8]())
+    var partial = [UInt8]()
+    var indexed = [UInt8]()
     partial.appendFrame(.headers, stream: 1, [UInt8](repeating: 0, count: 16_000))
     indexed.appendFrame(.headers, flags: 4, stream: 1, [0x40, 1, 97, 1, 97].times(1000))
     indexed.appendFrame(.headers, flags: 4, stream: 3, [0xBE].times(1000))
@@ -153,7 +156,8 @@ extension GRPCFrames {
 
   fileprivate static var ranges: [LedgerScenario] {
     let range = field(1, "k") + field(2, "l")
-    let (byVersion, byValue) = (range + [48, 1], range + [48, 4])
+    let byVersion = range + [48, 1]
+    let byValue = range + [48, 4]
     let grants: [LedgerScenario.Action] = [1, 150_000, 150_000, 1 << 20].map { .send(grant($0)) }
     let small = field(2, field(1, field(1, "a"))).times(1000) + field(2, field(4)).times(4000)
     let lists: [(String, EtcdMethod, [UInt8])] = [

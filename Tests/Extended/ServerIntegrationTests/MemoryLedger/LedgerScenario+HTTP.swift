@@ -9,7 +9,8 @@ extension LedgerScenario {
   static var http: [Self] { waitingExchanges + responses + gateway }
 
   private static var waitingExchanges: [Self] {
-    let (key, name) = ("k".times(7000), "k".times(1000))
+    let key = "k".times(7000)
+    let name = "k".times(1000)
     let lines = [
       "GET /v1/keys/\(key)", "GET /v1/keys?prefix=\(key)", "GET /v1/tree?prefix=\(key)",
       "GET /v1/search?contains=\(name)", "GET /v1/watch?prefix=\(key)",

@@ -22,7 +22,8 @@ extension LedgerScenario {
     let key = "redis/channels/k\0" + "12345678"
     let event = [UInt8].event(for: [1], key: key, changeCount: 2000)
     let subscribe: [Action] = [.send(command("SUBSCRIBE", "k")), .read(0)]
-    let (user, role) = (Array("app".utf8), Array("role".utf8))
+    let user = Array("app".utf8)
+    let role = Array("role".utf8)
     let rules = names(120).map { UserRule.read(Array(($0 + "/".times(1000)).utf8)) }
     let loop = command("EVAL", "for i = 1, 2e5 do end", "0")
     return [

@@ -41,7 +41,8 @@ struct LedgerScenario {
 
   /// Creates a scenario in which each of several clients connects and then performs the actions.
   init(_ name: String, kilobytes: Int, clients: Int = 1, _ actions: [Action]) {
-    (self.name, minGrowth) = (name, kilobytes << 10)
+    self.name = name
+    minGrowth = kilobytes << 10
     self.actions = (0..<clients).flatMap { _ in [.connect] + actions }
   }
 
@@ -65,7 +66,8 @@ struct LedgerScenario {
 
   /// Records the holders that the scenario uses, which also allocates the process's lazy globals.
   func survey(into census: inout HolderCensus) throws {
-    var (node, turn) = (try makeNode(), 0)
+    var node = try makeNode()
+    var turn = 0
     perform(on: &node) { server, id in
       turn += 1
       guard turn < 48 || turn % 8 == 0 else { return }
@@ -79,10 +81,12 @@ struct LedgerScenario {
   func check() throws {
     var node = try makeNode()
     let initialCharge = node.server.totalCharge
-    var (peak, worst) = (0, (growth: 0, charge: 0))
+    var peak = 0
+    var worst = (growth: 0, charge: 0)
     let meter = HeapMeter()
     perform(on: &node) { server, _ in
-      let (growth, charge) = (meter.growth, server.totalCharge - initialCharge)
+      let growth = meter.growth
+      let charge = server.totalCharge - initialCharge
       peak = max(peak, growth)
       if growth - 2 * charge > worst.growth - 2 * worst.charge { worst = (growth, charge) }
     }

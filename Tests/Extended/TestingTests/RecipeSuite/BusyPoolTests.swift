@@ -111,7 +111,8 @@ final class BusyRun: Sendable {
     let ttl = disruption == .outage ? Duration.seconds(2) : patience * 2
     var configuration = calls.configuration
     configuration.endpoints = [node.address]
-    (configuration.timeout, configuration.sessionLifetime) = (patience, ttl)
+    configuration.timeout = patience
+    configuration.sessionLifetime = ttl
     let client =
       try disruption == .nodeShutdown ? node.client(configuration) : ClusterClient(configuration)
     configuration.sessionLifetime = patience * 2

@@ -30,7 +30,8 @@ extension RecipeCase {
   }
 
   private static let readWriteLock = RecipeCase("ReadWriteLock") { run in
-    let (readers, writers) = (OccupancyGauge(), OccupancyGauge())
+    let readers = OccupancyGauge()
+    let writers = OccupancyGauge()
     let inside = Mutex<[Int: Bool]>([:])
     let participants = try await run.participants(5, restartingVictims: run.scenario.disruptsAll) {
       participant in

@@ -183,7 +183,8 @@ extension RecipeCase {
   }
 
   private static let waitGroup = RecipeCase("WaitGroup") { run in
-    let (started, ended) = (Recording<Int>(), Recording<Int>())
+    let started = Recording<Int>()
+    let ended = Recording<Int>()
     async let waiter: Void = {
       try await run.clock.sleep(for: .milliseconds(250))
       try await WaitGroup("g", in: run.cluster).wait()
@@ -217,7 +218,8 @@ extension RecipeCase {
   }
 
   private static let doubleBarrier = RecipeCase("DoubleBarrier") { run in
-    let (arrived, ended) = (Recording<Int>(), Recording<Int>())
+    let arrived = Recording<Int>()
+    let ended = Recording<Int>()
     let participants = try await run.participants(4) { participant in
       arrived.append(participant.index)
       try await DoubleBarrier("b", parties: 4, in: participant.cluster).run {

@@ -43,7 +43,8 @@ import Testing
 
   /// Checks the log that the next release will record, and writes it to `ROOST_RECORD_LOG` if set.
   @Test func generatedLogHasEveryCommandTimerAndError() throws {
-    let (recorder, sources) = (LogRecorder(), try StoreSources())
+    let recorder = LogRecorder()
+    let sources = try StoreSources()
     try recorder.recordEverything()
     let omissions = try Self.omissions(of: recorder, sources)
     for omission in omissions { Issue.record("add \(omission) to a script of LogRecorder") }

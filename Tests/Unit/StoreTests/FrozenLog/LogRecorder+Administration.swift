@@ -42,7 +42,9 @@ extension LogRecorder {
 
   private func recordUserChanges() {
     beginSection("users")
-    let (ann, role, eve) = (bytes("ann"), bytes("role"), bytes("eve"))
+    let ann = bytes("ann")
+    let role = bytes("role")
+    let eve = bytes("eve")
     let limits = UserRule.Limit.allCases.map { UserRule.limit($0, 5) }
     change(
       .set(role, [.read([97]), .write([98]), .lock([99]), .monitor, .backup, .machine] + limits)

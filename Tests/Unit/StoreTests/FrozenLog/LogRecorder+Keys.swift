@@ -79,7 +79,8 @@ extension LogRecorder {
 
   private func recordComparisons() {
     run(write("c"))
-    let (key, revision) = (bytes("c"), state.revision.rawValue)
+    let key = bytes("c")
+    let revision = state.revision.rawValue
     let attributes: [Compare.Attribute] = [
       .created(revision), .modified(revision - 1), .version(2), .lease(0), .value([49]),
     ]
@@ -112,10 +113,26 @@ extension LogRecorder {
     run(.deleteRange(DeleteRange(keys("k"), wantsPrevious: true, limit: 3)))
     let filter = RangeQuery.Filter(modified: revision...revision, created: .zero...revision)
     let variants: [(inout RangeQuery) -> Void] = [
-      { _ in }, { ($0.limit, $0.isReverse) = (2, true) }, { $0.byteLimit = 100 },
-      { ($0.keysOnly, $0.includesValueSizes, $0.limit) = (true, true, 2) }, { $0.countOnly = true },
-      { $0.filter = filter }, { ($0.revision, $0.limit) = (revision, 4) },
-      { ($0.revision, $0.changeCount, $0.limit) = (revision, 2, 4) },
+      { _ in },
+      {
+        $0.limit = 2
+        $0.isReverse = true
+      }, { $0.byteLimit = 100 },
+      {
+        $0.keysOnly = true
+        $0.includesValueSizes = true
+        $0.limit = 2
+      }, { $0.countOnly = true },
+      { $0.filter = filter },
+      {
+        $0.revision = revision
+        $0.limit = 4
+      },
+      {
+        $0.revision = revision
+        $0.changeCount = 2
+        $0.limit = 4
+      },
     ]
     for variant in variants {
       var query = RangeQuery(keys("k"))
@@ -207,7 +224,8 @@ extension LogRecorder {
     for text in FrozenMachine.failingCommands { run(.machine(MachineCommand(try text.encoded()))) }
     run(.machine(MachineCommand([255])))
     var rejected = command
-    (rejected.isRejected, rejected.writer) = (true, MachineIdentity(version: 2, name: [109]))
+    rejected.isRejected = true
+    rejected.writer = MachineIdentity(version: 2, name: [109])
     run(.machine(rejected))
     // The order is rejected twice, then commits, and then conflicts with itself.
     let order = TransactionOperation(

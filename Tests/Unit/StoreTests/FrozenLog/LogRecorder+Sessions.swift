@@ -110,7 +110,8 @@ extension LogRecorder {
 
   func recordLocks() throws {
     beginSection("locks")
-    let (first, second) = (try openSession(), try openSession())
+    let first = try openSession()
+    let second = try openSession()
     let fence = try acquire("a", by: first)
     run(lock("a"), by: first, failsWith: .lockAlreadyHeld)
     run(lock("a", wait: 0), by: second, failsWith: .lockBusy)

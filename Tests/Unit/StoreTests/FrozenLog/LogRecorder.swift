@@ -87,7 +87,8 @@ final class LogRecorder {
   /// The commands may differ only in fields that hold their number as a little-endian integer.
   func run(count: Int, failsWith code: ErrorCode? = nil, _ command: (UInt16) -> Command) {
     oneShotCount += 1
-    let (high, expiry) = (oneShotCount, time(after: 1000))
+    let high = oneShotCount
+    let expiry = time(after: 1000)
     let samples = [0, 1, count - 1].map { number in
       let id = OneShotID(high: high, low: UInt64(number))
       return Self.batch(Request(.oneShot(id, expiry: expiry), command(UInt16(number))), of: .owner)
@@ -136,9 +137,11 @@ final class LogRecorder {
     let now = (timestamp ?? time(after: 1)).rawValue
     if let timer = state.timers.first, timer.time <= now { timers.insert(timer.kind) }
     var entry = RecordedLog.Entry(index: state.appliedIndex.rawValue + 1, time: now)
-    (entry.levelChange, entry.batches) = (levelChange, batches)
+    entry.levelChange = levelChange
+    entry.batches = batches
     let output = entry.apply(to: &state)
-    (entry.stateHash, entry.summary) = (state.stateHash, entry.summary(of: output))
+    entry.stateHash = state.stateHash
+    entry.summary = entry.summary(of: output)
     sections[sections.count - 1].entries.append(entry)
     for case let failure? in output.failures { observe(failure) }
     for case .lockResolved(_, .failure(let failure)) in output.decodedEvents { observe(failure) }

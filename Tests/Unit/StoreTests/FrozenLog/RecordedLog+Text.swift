@@ -96,7 +96,8 @@ extension RecordedLog.Batch {
   }
 
   fileprivate var words: [String] {
-    var (result, start): ([String], Int) = ([], 0)
+    var result: [String] = []
+    var start = 0
     for offset in counterOffsets {
       result += words(in: start..<offset) + ["@"]
       start = offset + 2
@@ -109,7 +110,8 @@ extension RecordedLog.Batch {
       bytes[range].map { String(hexadecimal: $0) }.joined()
     }
     var result: [String] = []
-    var (literalStart, position) = (range.lowerBound, range.lowerBound)
+    var literalStart = range.lowerBound
+    var position = range.lowerBound
     while position < range.upperBound {
       guard let (period, count) = run(in: position..<range.upperBound) else {
         position += 1

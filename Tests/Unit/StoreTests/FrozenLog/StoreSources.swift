@@ -48,7 +48,8 @@ struct StoreSources {
   func constants() throws -> [String] {
     let pattern = #"(?m)static (?:let|var) (\w+)(?:: \S+)? [={] ([\w .*+<()/-]+?)(?: \})?$"#
     return try Self.matches(of: pattern, in: storeCode + wireCode).compactMap { groups in
-      let (name, value) = (groups[0], groups[1].filter { $0 != "_" })
+      let name = groups[0]
+      let value = groups[1].filter { $0 != "_" }
       let isNumeric = value.split(separator: " ").contains { $0.first?.isNumber == true }
       return isNumeric && !Self.unhashedConstants.contains(name) ? "\(name) = \(value)" : nil
     }
@@ -83,17 +84,21 @@ struct StoreSources {
   }
 
   private static func literals(in line: String) -> [[String]] {
-    var (result, fragments): ([[String]], [String]) = ([], [])
-    var (depth, isEscaped) = (0, false)
+    var result: [[String]] = []
+    var fragments: [String] = []
+    var depth = 0
+    var isEscaped = false
     for character in line {
       if depth > 0 {
         depth += character == "(" ? 1 : character == ")" ? -1 : 0
       } else if fragments.isEmpty {
         if character == "\"" { fragments = [""] }
       } else if isEscaped, character == "(" {
-        (depth, fragments) = (1, fragments + [""])
+        depth = 1
+        fragments = fragments + [""]
       } else if !isEscaped, character == "\"" {
-        (result, fragments) = (result + [fragments], [])
+        result += [fragments]
+        fragments = []
       } else if isEscaped || character != "\\" {
         fragments[fragments.count - 1].append(character)
       }

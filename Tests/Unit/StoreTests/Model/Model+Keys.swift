@@ -170,9 +170,8 @@ extension Model {
       let index = UInt16(log.count { $0.revision == revision + 1 })
       let dueTime = time + enqueue.delay * 1_000_000
       let stamp = KeyStamp.bytes(dueTime: dueTime, revision: revision + 1, index: index)
-      let (key, options) = (
-        enqueue.prefix + stamp + enqueue.suffix, WriteOptions(fence: enqueue.fence)
-      )
+      let key = enqueue.prefix + stamp + enqueue.suffix
+      let options = WriteOptions(fence: enqueue.fence)
       return try run(.put(Put(key: key, value: enqueue.value, options: options)), &context)
     case .unlock(let fence):
       guard isFenceValid(fence),

@@ -372,7 +372,8 @@ extension Model {
   // MARK: Inspection
 
   func read(lock name: [UInt8], _ limit: UInt32) -> Reply {
-    let (holders, waiters) = (holders(of: name), waiters(of: name))
+    let holders = holders(of: name)
+    let waiters = waiters(of: name)
     let delayDeadline = locks.first { $0.name == name }?.delayDeadline ?? 0
     let limit = min(Int(limit), limits.maxListItems)
     var info = LockInfo(

@@ -131,9 +131,12 @@ struct Model {
   /// Creates a model that matches `state`, which must have no keys, sessions, leases, or locks.
   init(matching state: ReplicatedState) {
     limits = state.limits
-    (time, index) = (state.time.rawValue, state.appliedIndex.rawValue)
-    (revision, oldestRevision) = (state.revision.rawValue, state.oldestRevision.rawValue)
-    (sessionIDs.epoch, leaseIDs.epoch) = (state.epoch, state.epoch)
+    time = state.time.rawValue
+    index = state.appliedIndex.rawValue
+    revision = state.revision.rawValue
+    oldestRevision = state.oldestRevision.rawValue
+    sessionIDs.epoch = state.epoch
+    leaseIDs.epoch = state.epoch
     lastToken = state.locks.lastToken
   }
 

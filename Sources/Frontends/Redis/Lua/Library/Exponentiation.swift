@@ -62,7 +62,10 @@ private struct DoubleDouble {
   let high: Double
   let low: Double
 
-  init(_ value: Double) { (high, low) = (value, 0) }
+  init(_ value: Double) {
+    high = value
+    low = 0
+  }
 
   /// Creates the exact sum of two doubles.
   init(_ first: Double, _ second: Double) {

@@ -113,8 +113,12 @@ extension [UInt8] {
   fileprivate mutating func appendPacked(_ integer: Int64, firstTag: UInt8, minSize: Int = 1) {
     let bitCount =
       integer < 0 ? 65 - (~integer).leadingZeroBitCount : 64 - integer.leadingZeroBitCount
-    var (tag, size) = (firstTag, minSize)
-    while 8 * size < bitCount { (tag, size) = (tag + 1, 2 * size) }
+    var tag = firstTag
+    var size = minSize
+    while 8 * size < bitCount {
+      tag += 1
+      size *= 2
+    }
     append(tag)
     appendInteger(UInt64(bitPattern: integer), size: size, isBigEndian: true)
   }

@@ -33,7 +33,8 @@ struct Substitution: Sendable {
 extension LuaInterpreter {
   /// Implements `string.find` and `string.match`.
   mutating func find(_ call: LibraryCall) throws(ExecutionError) -> [LuaValue] {
-    let (subject, pattern) = (try string(call, 0), try string(call, 1))
+    let subject = try string(call, 0)
+    let pattern = try string(call, 1)
     let position = try integer(call, 2, default: 1)
     let start = min(max(position < 0 ? subject.count + position : position - 1, 0), subject.count)
     var isPlain = false
@@ -54,7 +55,8 @@ extension LuaInterpreter {
     try charge(keys: 1, bytes: pattern.count)
     // A leading caret is an ordinary byte here, because an anchor would end the iteration.
     if pattern.first == UInt8(ascii: "^") { pattern.insert(UInt8(ascii: "%"), at: 0) }
-    let (subject, index) = (try string(call, 0), state.heap.matchPositions.count)
+    let subject = try string(call, 0)
+    let index = state.heap.matchPositions.count
     state.heap.matchPositions.append(0)
     return .matchIterator(MatchIterator(subject: subject, pattern: pattern, index: index))
   }
@@ -71,7 +73,8 @@ extension LuaInterpreter {
   }
 
   mutating func beginSubstitution(_ call: LibraryCall) throws(ExecutionError) {
-    let (subject, pattern) = (try string(call, 0), try string(call, 1))
+    let subject = try string(call, 0)
+    let pattern = try string(call, 1)
     let maxCount = try integer(call, 3, default: .max)
     let substitution = Substitution(
       call: call,
@@ -88,7 +91,8 @@ extension LuaInterpreter {
     _ gsub: inout Substitution,
     after replacement: LuaValue?
   ) throws(ExecutionError) -> [LuaValue]? {
-    let (call, subject) = (gsub.call, gsub.subject)
+    let call = gsub.call
+    let subject = gsub.subject
     // If there is no replacement, the matched text is copied with the bytes that follow it.
     if let replacement, replacement.isTruthy, let range = gsub.lastMatch {
       guard let text = try string(replacement) else {

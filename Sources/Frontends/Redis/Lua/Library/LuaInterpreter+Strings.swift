@@ -45,7 +45,8 @@ extension LuaInterpreter {
   mutating func format(_ call: LibraryCall) throws(ExecutionError) -> [UInt8] {
     var remaining = try string(call, 0)[...]
     try charge(keys: 1, bytes: 8 * remaining.count)
-    var (result, index) = ([UInt8](), 0)
+    var result = [UInt8]()
+    var index = 0
     while let byte = remaining.popFirst() {
       guard byte == UInt8(ascii: "%"), remaining.first != byte else {
         if byte == UInt8(ascii: "%") { remaining.removeFirst() }

@@ -18,7 +18,8 @@ extension LuaInterpreter {
   private mutating func fields(_ call: LibraryCall) throws(ExecutionError) -> [Field] {
     var format = try string(call, 0)[...]
     try charge(keys: 1, steps: 2 * format.count)
-    var (fields, isBigEndian) = ([Field](), false)
+    var fields = [Field]()
+    var isBigEndian = false
     func add(_ kind: Field.Kind, _ size: Int) {
       fields.append(Field(kind: kind, size: size, isBigEndian: isBigEndian))
     }
@@ -49,7 +50,8 @@ extension LuaInterpreter {
   }
 
   mutating func packStruct(_ call: LibraryCall) throws(ExecutionError) -> [UInt8] {
-    var (output, index) = ([UInt8](), 1)
+    var output = [UInt8]()
+    var index = 1
     for field in try fields(call) {
       switch field.kind {
       case .padding:
@@ -74,7 +76,8 @@ extension LuaInterpreter {
   }
 
   mutating func unpackStruct(_ call: LibraryCall) throws(ExecutionError) -> [LuaValue] {
-    let (text, position) = (try string(call, 1), try integer(call, 2, default: 1))
+    let text = try string(call, 1)
+    let position = try integer(call, 2, default: 1)
     guard (1...(text.count + 1)).contains(position) else {
       throw call.badArgument(2, "offset out of range")
     }

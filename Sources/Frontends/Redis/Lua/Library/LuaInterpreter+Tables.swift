@@ -22,7 +22,11 @@ struct MergeSort: Sendable {
     while left.isEmpty || right.isEmpty {
       merged += values[left]
       merged += values[right]
-      if merged.count == values.count { (values, merged, width) = (merged, [], 2 * width) }
+      if merged.count == values.count {
+        values = merged
+        merged = []
+        width *= 2
+      }
       guard width < values.count else { return nil }
       left = merged.count..<min(merged.count + width, values.count)
       right = left.upperBound..<min(left.upperBound + width, values.count)

@@ -71,7 +71,8 @@ struct PatternMatcher {
   /// If there is no match, the captures are unchanged.
   private mutating func match(_ position: Int, _ index: Int, depth: Int) throws(Failure) -> Int? {
     guard depth < RedisLimits.maxScriptDepth else { throw .invalid("pattern too complex") }
-    var (position, index) = (position, index)
+    var position = position
+    var index = index
     while let current = symbol(at: index) {
       try charge(1)
       if current == "(" || current == ")" { return try matchCapture(position, index, depth + 1) }
@@ -92,7 +93,8 @@ struct PatternMatcher {
         return try matchRepetition(of: item, quantifier, position, depth + 1)
       }
       guard try matches(item, at: position) else { return nil }
-      (position, index) = (position + 1, item.upperBound)
+      position += 1
+      index = item.upperBound
     }
     return position
   }
@@ -152,7 +154,8 @@ struct PatternMatcher {
     switch kind {
     case "b":
       guard index + 1 < pattern.count else { throw .invalid("unbalanced pattern") }
-      let (opener, closer) = (pattern[index], pattern[index + 1])
+      let opener = pattern[index]
+      let closer = pattern[index + 1]
       index += 2
       guard position < subject.count, subject[position] == opener else { return nil }
       var level = 1
