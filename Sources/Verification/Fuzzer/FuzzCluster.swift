@@ -179,7 +179,7 @@ final class FuzzCluster {
     socket.unsent += NativeDialect.greeting(token: user?.token) + frame
     var replies = ReplyReader(skippedCount: user == nil ? 0 : 1)
     var cpuDeadline = UInt64.max
-    var deadline = target.uptime + limits.timeout
+    let deadline = target.uptime + limits.timeout
     while isAlive {
       let isLate = target.loopNanoseconds > cpuDeadline || target.uptime > deadline
       if let body = replies.next(on: socket) { return try? Reply(decodingAll: body) }

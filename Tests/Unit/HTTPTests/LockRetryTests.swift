@@ -90,6 +90,18 @@ import Testing
     #expect(server.sendRequest("DELETE /v1/locks/a?fence=\(token)").body.contains(quoted))
   }
 
+  @Test mutating func pollRenewsSessionEvenIfItsFirstTimerEndsIt() {
+    let request = "POST /v1/locks/a?ttl=2s&wait=1h&poll"
+    #expect(code("POST /v1/locks/a?ttl=100s") == "ok")
+    for _ in 0..<10 {
+      #expect(code(request, Self.key) == "no response")
+      // Slow commits have used up the poll's time before any timer fires.
+      server.now = server.now.advanced(by: .milliseconds(600))
+      let response = server.wait(.milliseconds(1))
+      #expect(response.contains("stillWaiting"), "\(response)")
+    }
+  }
+
   /// Resending a request restarts the server's retries, which would then multiply and never end.
   @Test mutating func waiterDoesNotResendWhileServerRetries() {
     #expect(code("POST /v1/locks/a?ttl=100s") == "ok")

@@ -87,7 +87,7 @@ struct LockAcquireExchange: HTTPExchange {
   /// Each renewal also resends the acquire request, in case the grant event was lost.
   private var renewalInterval: Duration { .milliseconds(min(max(ttl / 3, 50), 2000)) }
 
-  /// The time after which a request with `poll` gets a response instead of its next renewal.
+  /// The time after which a request with `poll` gets a response at its next renewal.
   ///
   /// A client that misses the response still has time to retry before its session expires.
   private var pollTimeout: Duration { .milliseconds(min(ttl / 4, 5000)) }
@@ -174,6 +174,9 @@ struct LockAcquireExchange: HTTPExchange {
         hint: "if acquired, the lock is released when its TTL expires"
       )
     }
+    // If commits are slow, a poll ends at its first timer, so the renewal has to come first.
+    let identity = RequestIdentity.session(session, .zero, firstIncomplete: .zero)
+    turn.submit(.keepAlive, as: identity, step: Step.keepAlive.rawValue)
     guard turn.context.now < pollDeadline else {
       throw HTTPError(
         .stillWaiting,
@@ -181,8 +184,6 @@ struct LockAcquireExchange: HTTPExchange {
         hint: "repeat the request to keep its place"
       )
     }
-    let identity = RequestIdentity.session(session, .zero, firstIncomplete: .zero)
-    turn.submit(.keepAlive, as: identity, step: Step.keepAlive.rawValue)
     if hasIdempotencyKey, turn.context.now >= keyRefreshDeadline {
       // This fails only for a UUIDv7 that is too old for any retry, which needs no retention.
       try? openSession(step: .refreshKey, &turn)
