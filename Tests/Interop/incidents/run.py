@@ -8,6 +8,7 @@ Needs root, and the programs that `.ci/run incidents` installs.
 import argparse
 import fnmatch
 import json
+import os
 import re
 import shutil
 import signal
@@ -26,6 +27,7 @@ from deployment import HOSTS, Deployment, run
 from incidents import INCIDENTS
 from node_processes import BIN, ROOT, spawn
 from progress import classify, test_decisions
+from summary import update_page
 from trial import Trial, report
 
 CONTROL_FAILURES = Path(__file__).with_name("control-failures.txt")
@@ -167,6 +169,10 @@ def parse_options():
         options.clients = [c for c in options.clients if CLIENTS[c].control == options.control]
         if not options.clients:
             parser.error(f"none of the clients uses {options.control}")
+    options.rewrites = os.environ.get("ROOST_REWRITE") == "1" and not options.isolated
+    is_complete = options.clients == list(CLIENTS) and options.incidents == list(INCIDENTS)
+    if options.rewrites and not is_complete:
+        parser.error("ROOST_REWRITE=1 needs a run of all clients and incidents against Roost")
     if not options.logs:
         (ROOT / ".build/ci").mkdir(parents=True, exist_ok=True)
         options.logs = Path(tempfile.mkdtemp(prefix="incidents-", dir=ROOT / ".build/ci"))
@@ -184,6 +190,8 @@ def main():
     print_table(cells, options)
     if unexpected := [f"{text} {' '.join(cell)}" for cell, text in cells.items() if text.isupper()]:
         sys.exit(f"\nunexpected results: {', '.join(unexpected)}")
+    if options.rewrites:
+        update_page(cells)
     report("passed")
 
 

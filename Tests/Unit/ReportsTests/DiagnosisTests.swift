@@ -65,7 +65,7 @@ import Testing
     node.applied = .zero
   }
 
-  /// The failures in GUARANTEES.md that the cluster handles without an operator, or that end with a
+  /// The failures in FAILURES.md that the cluster handles without an operator, or that end with a
   /// process that is down.
   private static let failuresWithoutOwnProblem: Set = [
     "The leader's process exits", "The leader's host fails or hangs", "The hosts are overloaded",
@@ -143,8 +143,8 @@ import Testing
     ]
   }
 
-  @Test func diagnosesEveryFailureInGuarantees() throws {
-    let page = repositoryRoot.appendingPathComponent("Docs/GUARANTEES.md")
+  @Test func diagnosesEveryDocumentedFailure() throws {
+    let page = repositoryRoot.appendingPathComponent("Docs/reference/FAILURES.md")
     let rows = try String(contentsOf: page, encoding: .utf8).split(separator: "\n")
       .drop { !$0.hasPrefix("| Failure |") }.prefix { $0.hasPrefix("|") }.dropFirst(2)
     let names = rows.map { String($0.dropFirst(2).prefix { $0 != "|" }.dropLast()) }
