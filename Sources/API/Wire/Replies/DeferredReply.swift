@@ -40,7 +40,7 @@ package struct DeferredReply: Hashable, Sendable {
   /// Appends everything that precedes the summary in an encoded reply.
   package static func begin(at point: ReadPoint, firstSuperseded: UInt32, in output: inout [UInt8])
   {
-    output += [0, 0, 15]
+    output += [0, 0, ReplyKind.deferred.rawValue]
     appendFields(point, firstSuperseded, to: &output)
   }
 

@@ -46,7 +46,7 @@ package struct EncodedPage: Sendable {
   ) throws(WireError) {
     var input = reply.extracting(...)
     let code = try input.read(UInt16.self)
-    let kind = Reply.Kind(rawValue: try input.read())
+    let kind = ReplyKind(rawValue: try input.read())
     guard code == 0, kind == .value || kind == .page else { throw .invalid("reply kind") }
     revision = try Revision(decoding: &input)
     let entryCount: UInt32

@@ -1,30 +1,6 @@
 package import RoostBase
 
 extension Reply: WireCodable {
-  /// The byte that identifies a successful reply.
-  enum Kind: UInt8 {
-    case done = 0
-    case written = 1
-    case deleted = 2
-    case value = 3
-    case page = 4
-    case transaction = 5
-    case sessionOpened = 6
-    case leaseGranted = 7
-    case renewed = 8
-    case lock = 9
-    case released = 10
-    case outcome = 11
-    case watching = 12
-    case boundedRead = 13
-    case machine = 14
-    case deferred = 15
-    case grants = 16
-
-    /// The first of the values that identify an ``Inspection``.
-    static let firstInspection: UInt8 = 32
-  }
-
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     try self.init(decoding: &input, depth: CommandLimits.nestingDepth + 2)
   }
@@ -38,7 +14,7 @@ extension Reply: WireCodable {
     }
     input = lookahead
     let kind = try input.read(UInt8.self)
-    switch Kind(rawValue: kind) {
+    switch ReplyKind(rawValue: kind) {
     case .done: self = .done
     case .written: self = .written(try WriteReply(decoding: &input))
     case .deleted: self = .deleted(try DeleteReply(decoding: &input))
@@ -66,7 +42,7 @@ extension Reply: WireCodable {
       var statuses: [GrantStatus] = []
       for _ in 0..<(try input.read(UInt32.self)) { statuses.append(try input.readCase("grant")) }
       self = .grants(statuses)
-    case nil where kind >= Kind.firstInspection:
+    case nil where kind >= ReplyKind.firstInspection:
       self = .inspection(try Inspection(kind: kind, decoding: &input))
     case nil: throw .invalid("reply kind")
     }
@@ -110,23 +86,23 @@ extension Reply: WireCodable {
 
   private var kind: UInt8 {
     switch self {
-    case .failure, .done: Kind.done.rawValue
-    case .written: Kind.written.rawValue
-    case .deleted: Kind.deleted.rawValue
-    case .value: Kind.value.rawValue
-    case .page: Kind.page.rawValue
-    case .transaction: Kind.transaction.rawValue
-    case .sessionOpened: Kind.sessionOpened.rawValue
-    case .leaseGranted: Kind.leaseGranted.rawValue
-    case .renewed: Kind.renewed.rawValue
-    case .lock: Kind.lock.rawValue
-    case .released: Kind.released.rawValue
-    case .outcome: Kind.outcome.rawValue
-    case .watching: Kind.watching.rawValue
-    case .boundedRead: Kind.boundedRead.rawValue
-    case .machine: Kind.machine.rawValue
-    case .deferred: Kind.deferred.rawValue
-    case .grants: Kind.grants.rawValue
+    case .failure, .done: ReplyKind.done.rawValue
+    case .written: ReplyKind.written.rawValue
+    case .deleted: ReplyKind.deleted.rawValue
+    case .value: ReplyKind.value.rawValue
+    case .page: ReplyKind.page.rawValue
+    case .transaction: ReplyKind.transaction.rawValue
+    case .sessionOpened: ReplyKind.sessionOpened.rawValue
+    case .leaseGranted: ReplyKind.leaseGranted.rawValue
+    case .renewed: ReplyKind.renewed.rawValue
+    case .lock: ReplyKind.lock.rawValue
+    case .released: ReplyKind.released.rawValue
+    case .outcome: ReplyKind.outcome.rawValue
+    case .watching: ReplyKind.watching.rawValue
+    case .boundedRead: ReplyKind.boundedRead.rawValue
+    case .machine: ReplyKind.machine.rawValue
+    case .deferred: ReplyKind.deferred.rawValue
+    case .grants: ReplyKind.grants.rawValue
     case .inspection(let inspection): inspection.kind
     }
   }
@@ -140,7 +116,7 @@ extension Reply {
   /// The caller must then append the query's reply and call ``endBoundedRead(at:in:)``.
   package static func beginBoundedRead(age: UInt64, in output: inout [UInt8]) {
     output.append(littleEndian: UInt16(0))
-    output.append(Kind.boundedRead.rawValue)
+    output.append(ReplyKind.boundedRead.rawValue)
     output.append(littleEndian: age)
   }
 
@@ -162,7 +138,7 @@ extension Reply {
 
   package static func revision(in input: inout Span<UInt8>) throws(WireError) -> Revision? {
     guard try input.read(UInt16.self) == 0 else { return nil }
-    switch Kind(rawValue: try input.read()) {
+    switch ReplyKind(rawValue: try input.read()) {
     case .written:
       _ = try input.read(UInt8.self)
       return try Revision(decoding: &input)

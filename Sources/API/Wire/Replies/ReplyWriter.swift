@@ -8,17 +8,17 @@ public import RoostBase
 package enum ReplyWriter {
   @inlinable
   package static func beginDeleted(revision: UInt64, in output: inout [UInt8]) {
-    begin(kind: 2, revision: revision, in: &output)
+    begin(.deleted, revision: revision, in: &output)
   }
 
   @inlinable
   package static func beginValue(revision: UInt64, in output: inout [UInt8]) {
-    begin(kind: 3, revision: revision, in: &output)
+    begin(.value, revision: revision, in: &output)
   }
 
   @inlinable
   package static func beginPage(revision: UInt64, in output: inout [UInt8]) {
-    begin(kind: 4, revision: revision, in: &output)
+    begin(.page, revision: revision, in: &output)
   }
 
   /// Replaces a page's key count.
@@ -29,7 +29,7 @@ package enum ReplyWriter {
   /// Appends the fields that precede a transaction's results, for `finishTransaction` to fill in.
   @inlinable
   package static func reserveTransaction(in output: inout [UInt8]) {
-    begin(kind: 5, revision: 0, in: &output)
+    begin(.transaction, revision: 0, in: &output)
     output.append(0)
     output.append(littleEndian: UInt16(0))
   }
@@ -49,7 +49,8 @@ package enum ReplyWriter {
 
   /// Returns whether a reply is that of a transaction whose comparisons failed.
   package static func isFailedTransaction(at start: Int, in output: [UInt8]) -> Bool {
-    output[start...].starts(with: [0, 0, 5]) && output[start + 11] & 1 == 0
+    output[start...].starts(with: [0, 0, ReplyKind.transaction.rawValue])
+      && output[start + 11] & 1 == 0
   }
 
   /// Adds a result to a finished transaction whose other results end where `range` does.
@@ -82,19 +83,19 @@ package enum ReplyWriter {
   package static func appendOutcome(of reply: [UInt8], to output: inout [UInt8]) {
     if reply == Reply.failure(Failure(.requestAborted)).encoded() {
       Reply.outcome(.aborted).encode(into: &output)
-    } else if reply.starts(with: [0, 0, 9, 0]) {
+    } else if reply.starts(with: [0, 0, ReplyKind.lock.rawValue, 0]) {
       // The reply is a success of kind `lock` with the state `waiting`.
       Reply.outcome(.waiting).encode(into: &output)
     } else {
-      output.append(contentsOf: [0, 0, 11, 0])
+      output.append(contentsOf: [0, 0, ReplyKind.outcome.rawValue, 0])
       output.append(prefixed: reply)
     }
   }
 
   @inlinable
-  static func begin(kind: UInt8, revision: UInt64, in output: inout [UInt8]) {
+  static func begin(_ kind: ReplyKind, revision: UInt64, in output: inout [UInt8]) {
     let start = output.appendZeros(11)
-    output[start + 2] = kind
+    output[start + 2] = kind.rawValue
     output.overwrite(at: start + 3, littleEndian: revision)
   }
 }
