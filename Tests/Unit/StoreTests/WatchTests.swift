@@ -136,11 +136,13 @@ import Testing
     _ clients: inout WatchClients,
     _ step: Int
   ) throws {
-    let currentRevision = driver.state.revision.rawValue
+    // Most watches start within the history, and the others just before or after it.
+    let firstStart = max(driver.state.oldestRevision.rawValue, 4) - 4
+    let startCount = driver.state.revision.rawValue + 4 - firstStart
     var request = WatchRequest(
       watch: UInt64(step),
       range: workload.range(),
-      start: Revision(workload.random.below(currentRevision + 4))
+      start: Revision(firstStart + workload.random.below(startCount))
     )
     request.excludesPuts = workload.random.chance(1, in: 6)
     request.excludesDeletes = workload.random.chance(1, in: 6)
