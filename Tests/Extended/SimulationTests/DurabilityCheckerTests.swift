@@ -130,6 +130,28 @@ import Testing
     #expect(checker.willSend(vote, to: NodeID(2)) != nil)
   }
 
+  @Test func checksDelayedMessageAgainstItsOwnTerm() {
+    var checker = Self.makeChecker()
+    // The node leaves term 2 before it has synced its vote and entry 4.
+    let second = Self.write(2, Self.vote(3, in: 2), [Self.entry(4, 2)])
+    #expect(checker.willWrite(second, in: Term(2), endingAt: Self.position(4, 2)) == nil)
+    let third = Self.write(3, Self.vote(0, in: 3))
+    #expect(checker.willWrite(third, in: Term(3), endingAt: Self.position(4, 2)) == nil)
+    checker.didPersist(through: 2)
+    let unsyncedVote = Message(term: Term(2), incarnation: .zero, body: .voteReply(granted: true))
+    #expect(checker.willSend(unsyncedVote, to: NodeID(3)) != nil)
+    #expect(checker.willSend(Self.appendAck(4, 2), to: NodeID(3)) != nil)
+
+    let truncation = Self.write(4, truncateFrom: 2, [Self.entry(2, 3)])
+    #expect(checker.willWrite(truncation, in: Term(3), endingAt: Self.position(2, 3)) == nil)
+    checker.didPersist(through: 4)
+    let syncedVote = Message(term: Term(1), incarnation: .zero, body: .voteReply(granted: true))
+    #expect(checker.willSend(syncedVote, to: NodeID(2)) == nil)
+    #expect(checker.willSend(syncedVote, to: NodeID(3)) != nil)
+    #expect(checker.willSend(Self.appendAck(3), to: NodeID(2)) == nil)
+    #expect(checker.willSend(Self.appendAck(3, 3), to: NodeID(2)) != nil)
+  }
+
   @Test func detectsLeaderWithoutDurableSelfVote() {
     #expect(Self.makeChecker().checkLeadership(of: NodeID(2), in: Term(1)) == nil)
     #expect(Self.makeChecker().checkLeadership(of: NodeID(1), in: Term(1)) != nil)

@@ -21,6 +21,13 @@ struct DurabilityChecker {
     let truncateFrom: LogIndex?
   }
 
+  /// The state that was durable when the node moved to a later term.
+  private struct TermChange {
+    let newTerm: Term
+    let hardState: HardState
+    let maxAckIndex: LogIndex
+  }
+
   /// The last durable hard state.
   private var hardState = HardState()
   private(set) var durableEnd = LogPosition.start
@@ -28,6 +35,8 @@ struct DurabilityChecker {
   /// The most recently written hard state, which may not be durable yet.
   private var latestHardState = HardState()
   private var pendingWrites: [InFlightWrite] = []
+  /// The term changes since the node started, in order.
+  private var termChanges: [TermChange] = []
   /// The highest index that the node has acknowledged, and the term in which it did so.
   private var acknowledged = LogPosition.start
 
@@ -46,6 +55,7 @@ struct DurabilityChecker {
     durableEnd = max(end, restored.lastPositionBeforeCorruption)
     maxAckIndex = end.index
     pendingWrites = []
+    termChanges = []
     // After corruption, `lastPositionBeforeCorruption` is the only record of lost acknowledged
     // entries. If a truncation was lost too, the truncated entries reappear and may legitimately be
     // truncated again.
@@ -94,6 +104,11 @@ struct DurabilityChecker {
         \(previousState.vote)
         """
     }
+    if latestHardState.term > previousState.term {
+      termChanges.append(
+        TermChange(newTerm: latestHardState.term, hardState: hardState, maxAckIndex: maxAckIndex)
+      )
+    }
     if let from = write.truncateFrom {
       if acknowledged.term == term, from <= acknowledged.index {
         return "truncated its log at \(from) after acknowledging \(acknowledged.index) in this term"
@@ -132,7 +147,13 @@ struct DurabilityChecker {
   }
 
   /// Records an outgoing message, returning a violation if it depends on unsynced state.
+  ///
+  /// A message can wait for its connection while the node moves to a later term. It must then be
+  /// backed by the state that was durable when the node left the message's term.
   mutating func willSend(_ message: Message, to recipient: NodeID) -> String? {
+    let change = termChanges.first { $0.newTerm > message.term }
+    let hardState = change?.hardState ?? hardState
+    let maxAckIndex = change?.maxAckIndex ?? maxAckIndex
     switch message.body {
     case .accepted(let acceptance):
       guard acceptance.match <= maxAckIndex else {
