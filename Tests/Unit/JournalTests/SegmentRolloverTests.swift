@@ -1,5 +1,5 @@
 import RoostBase
-import RoostJournal
+@testable import RoostJournal
 import RoostRaft
 import RoostSimulation
 import Testing
@@ -46,6 +46,21 @@ import Testing
       harness.adoptRecoveredState()
     }
     #expect(recycledCount > 5, "\(recycledCount)")
+  }
+
+  /// The simulator aims its faults relative to the end of the log.
+  @Test func simulatedDiskFindsEndOfRecycledSegment() throws {
+    let harness = try Self.makeJournalWithRecycledSegments()
+    var staleTailCount = 0
+    for round in 21...30 {
+      try Self.write(round, to: harness)
+      var active = harness.journal.active
+      let sectors = stride(from: SegmentHeader.areaByteCount, to: active.offset, by: 512)
+      #expect(harness.disk.writtenSectors(ofSegment: active.fileName) == Array(sectors))
+      let tail = try harness.disk.read(active.fileName, at: active.offset, byteCount: 512)
+      if tail.contains(where: { $0 != 0 }) { staleTailCount += 1 }
+    }
+    #expect(staleTailCount > 0)
   }
 
   /// Group numbers are reused after a truncation, so discarded groups would look valid in a

@@ -366,20 +366,14 @@ final class FaultInjector {
     _ random: inout SplitMix64
   ) -> Bool {
     let unit = plan.journal.blockSize
-    guard let byteCount = try? node.disk.byteCount(of: name),
-      let bytes = try? node.disk.read(name, at: 0, byteCount: byteCount),
-      let last = bytes.lastIndex(where: { $0 != 0 })
-    else { return false }
+    let writtenSectors = node.disk.writtenSectors(ofSegment: name)
+    guard let last = writtenSectors.last else { return false }
     let count = last / unit + 1
     // A zeroed block in the last write is indistinguishable from a torn write. Choose a block far
     // enough from the end that a later write proves the block was durable.
     let distance = max(12, 4 * (node.disk.maxWriteSize / unit + 1))
     guard count > 24 else { return false }
     if random.chance(1, in: 2) {
-      let sector = SimulatedFile.sectorByteCount
-      let writtenSectors = stride(from: 0, through: last, by: sector).filter { start in
-        bytes[start..<min(start + sector, byteCount)].contains { $0 != 0 }
-      }
       let index = max(writtenSectors.count - 1 - Int(random.below(4)), 0)
       let offset = writtenSectors[index] + Int(random.below(24))
       try? node.disk.corrupt(name, offset..<offset + 1) { $0 ^ 1 << UInt8(random.below(8)) }
