@@ -227,7 +227,6 @@ final class FaultInjector {
     switch action {
     case .writeFailure(let node): nodes[node].disk.nextWriteFailure = .failed
     case .operationFailure(let node, let operationCount):
-      guard nodes[node].process != nil else { return }
       nodes[node].disk.nextOperationFailure = .failed
       nodes[node].disk.operationsBeforeFailure = operationCount
     case .fullDisk(let node, let freeBytes, let duration):
