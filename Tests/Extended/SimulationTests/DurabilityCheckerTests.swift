@@ -132,7 +132,8 @@ import Testing
 
   @Test func checksDelayedMessageAgainstItsOwnTerm() {
     var checker = Self.makeChecker()
-    // The node leaves term 2 before it has synced its vote and entry 4.
+    // The node leaves term 2 before it has synced its vote and entry 4, so it must not
+    // send either reply.
     let second = Self.write(2, Self.vote(3, in: 2), [Self.entry(4, 2)])
     #expect(checker.willWrite(second, in: Term(2), endingAt: Self.position(4, 2)) == nil)
     let third = Self.write(3, Self.vote(0, in: 3))
@@ -148,8 +149,12 @@ import Testing
     let syncedVote = Message(term: Term(1), incarnation: .zero, body: .voteReply(granted: true))
     #expect(checker.willSend(syncedVote, to: NodeID(2)) == nil)
     #expect(checker.willSend(syncedVote, to: NodeID(3)) != nil)
+    #expect(checker.willSend(Self.appendAck(3, 3), to: NodeID(3)) != nil)
+    #expect(checker.willSend(Self.appendAck(2, 3), to: NodeID(3)) == nil)
     #expect(checker.willSend(Self.appendAck(3), to: NodeID(2)) == nil)
-    #expect(checker.willSend(Self.appendAck(3, 3), to: NodeID(2)) != nil)
+    // The delayed acknowledgment must not replace that of the current term.
+    let lateTruncation = Self.write(5, truncateFrom: 2)
+    #expect(checker.willWrite(lateTruncation, in: Term(3), endingAt: Self.position(1)) != nil)
   }
 
   @Test func detectsLeaderWithoutDurableSelfVote() {

@@ -152,17 +152,18 @@ struct DurabilityChecker {
   /// backed by the state that was durable when the node left the message's term.
   mutating func willSend(_ message: Message, to recipient: NodeID) -> String? {
     let change = termChanges.first { $0.newTerm > message.term }
-    let hardState = change?.hardState ?? hardState
-    let maxAckIndex = change?.maxAckIndex ?? maxAckIndex
+    let syncedState = change?.hardState ?? hardState
+    let syncedIndex = change?.maxAckIndex ?? maxAckIndex
     switch message.body {
     case .accepted(let acceptance):
-      guard acceptance.match <= maxAckIndex else {
-        return "acknowledged index \(acceptance.match), but only synced through \(maxAckIndex)"
+      guard acceptance.match <= syncedIndex else {
+        return "acknowledged index \(acceptance.match), but only synced through \(syncedIndex)"
       }
+      guard change == nil else { break }
       let index = acknowledged.term == message.term ? acknowledged.index : .zero
       acknowledged = LogPosition(term: message.term, index: max(index, acceptance.match))
     case .voteReply(granted: true):
-      guard hardState == HardState(term: message.term, vote: recipient) else {
+      guard syncedState == HardState(term: message.term, vote: recipient) else {
         return "voted for \(recipient) in term \(message.term) without syncing the vote"
       }
     default: break
