@@ -108,9 +108,9 @@ func unitTests(_ module: String, _ uses: String..., exclude: [String] = []) -> T
 }
 
 /// Declares tests that `swift test` builds only on request.
-func extendedTests(_ subject: String, _ uses: String...) -> Target {
+func extendedTests(_ subject: String, _ uses: String..., exclude: [String] = []) -> Target {
   let name = subject + "Tests"
-  return tests(name, ["TestSupport"] + uses, path: "Extended/" + name)
+  return tests(name, ["TestSupport"] + uses, path: "Extended/" + name, exclude: exclude)
 }
 
 let package = Package(
@@ -233,7 +233,16 @@ let package = Package(
     extendedTests("ModelChecker", "ModelChecker"),
     extendedTests("Fuzzer", "Fuzzer", "Etcd", "Redis", "kvd", "kvsim"),
     extendedTests("kvbench", "kvbench"),
-    extendedTests("Lint", "Node", "Etcd", "Redis", "Recipes", "Testing", "Foundation"),
+    extendedTests(
+      "Lint",
+      "Node",
+      "Etcd",
+      "Redis",
+      "Recipes",
+      "Testing",
+      "Foundation",
+      exclude: ["invariants.txt"]
+    ),
     .executableTarget(
       name: "trapnode",
       dependencies: dependencies(["Node"]),
