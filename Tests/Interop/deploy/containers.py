@@ -87,9 +87,7 @@ class Walkthrough:
     def replace_a_member(self, blocks):
         wait_until("a pod can be evicted", lambda: self.can_evict("roost-0"))
         with self.kubelet.lock:
-            self.kubectl("delete", "pod", "roost-2")
-            pods = json.loads(self.kubectl("get", "pods", "-o", "json"))["items"]
-            self.kubelet.stop_pods_except(pods)
+            self.kubelet.delete_pod(json.loads(self.kubectl("get", "pod", "roost-2", "-o", "json")))
             shutil.rmtree(self.kubelet.claim_dir("data-roost-2"))
         wait_until("roost-2 is live", lambda: self.kubelet.is_live.get("roost-2"))
         wait_until("evictions are blocked", lambda: not self.can_evict("roost-0"))

@@ -1,4 +1,4 @@
-"""A stand-in for the kubelet and the container runtime, which runs command lines in containers."""
+"""A stand-in for the scheduler, the kubelet, and the container runtime."""
 
 import base64
 import contextlib
@@ -96,20 +96,33 @@ class Kubelet(threading.Thread):
         )
         self.claim_ids = {claim["metadata"]["name"]: claim["metadata"]["uid"] for claim in claims}
         self.publish_names(pods, services)
-        self.stop_pods_except(pods)
         for pod in pods:
-            mounts = self.mount_volumes(pod, secrets)
-            if pod["metadata"]["uid"] not in self.workloads:
-                self.start_pod(pod, mounts)
-            self.report_status(pod)
+            if "deletionTimestamp" in pod["metadata"]:
+                self.delete_pod(pod)
+            elif "nodeName" not in pod["spec"]:
+                self.schedule_pod(pod)
+            else:
+                mounts = self.mount_volumes(pod, secrets)
+                if pod["metadata"]["uid"] not in self.workloads:
+                    self.start_pod(pod, mounts)
+                self.report_status(pod)
 
-    def stop_pods_except(self, pods):
-        for uid in set(self.workloads) - {pod["metadata"]["uid"] for pod in pods}:
-            workload = self.workloads.pop(uid)
+    def schedule_pod(self, pod):
+        """Assigns a node, so that deleting the pod or its volume waits for the pod to stop."""
+        name = pod["metadata"]["name"]
+        binding = {"metadata": {"name": name}, "target": {"name": "node"}}
+        path = f"/api/v1/namespaces/roost/pods/{name}/binding"
+        # This fails if the pod was just deleted, which the next round handles.
+        self.kubectl("create", "--raw", path, "-f", "-", input=json.dumps(binding), check=False)
+
+    def delete_pod(self, pod):
+        """Stops the pod's container, and then removes the pod from the API server."""
+        if workload := self.workloads.pop(pod["metadata"]["uid"], None):
             self.is_live.pop(workload.name, None)
             if workload.is_running:
                 os.kill(workload.init_pid(), signal.SIGTERM)
             assert workload.process.wait(timeout=120) == 0, workload.log()
+        self.kubectl("delete", "pod", pod["metadata"]["name"], "--force", "--wait=false")
 
     def host(self, pod):
         """Returns the network host that a pod runs on."""
