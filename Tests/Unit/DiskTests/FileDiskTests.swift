@@ -337,8 +337,14 @@ extension Capability {
       let disk = try FileDisk(at: scratch.path)
       _ = try Journal.open(on: disk, as: Self.identity, settings: Self.settings)
     }
-    // SAFETY: The strings outlive the call. The flags are `MS_REMOUNT | MS_RDONLY`.
-    let remountResult = unsafe mount("tmpfs", scratch.path, "tmpfs", 33, nil)
+    // SAFETY: The strings outlive the call.
+    let remountResult = unsafe mount(
+      "tmpfs",
+      scratch.path,
+      "tmpfs",
+      UInt(MS_REMOUNT | MS_RDONLY),
+      nil
+    )
     try #require(remountResult == 0)
     let error = #expect(throws: DiskError.self) { try FileDisk(at: scratch.path) }
     #expect(error?.reason == .readOnly)

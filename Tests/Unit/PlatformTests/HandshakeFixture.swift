@@ -116,11 +116,14 @@ extension TLSSession {
     guard !isTLS13 else { return client }
     // Set both version limits, allow every curve, and don't screen the server's TLS 1.2 messages.
     let library = context.library
-    for command: Int32 in [123, 124] { _ = library.SSL_ctrl(client.session, command, 0x303, nil) }
+    let SSL_CTRL_SET_MAX_PROTO_VERSION: Int32 = 124
+    for command in [SSL_CTRL_SET_MIN_PROTO_VERSION, SSL_CTRL_SET_MAX_PROTO_VERSION] {
+      _ = library.SSL_ctrl(client.session, command, TLS1_2_VERSION, nil)
+    }
     var groups = Array("X25519:P-256:P-384:P-521".utf8CString)
     // SAFETY: OpenSSL doesn't retain the string.
-    _ = unsafe library.SSL_ctrl(client.session, 92, 0, &groups)
-    _ = library.SSL_ctrl(client.session, 16, 0, nil)
+    _ = unsafe library.SSL_ctrl(client.session, SSL_CTRL_SET_GROUPS_LIST, 0, &groups)
+    _ = library.SSL_ctrl(client.session, SSL_CTRL_SET_MSG_CALLBACK_ARG, 0, nil)
     return client
   }
 

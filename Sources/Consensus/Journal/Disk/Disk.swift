@@ -192,6 +192,11 @@ package struct DiskCompletion: Sendable {
   }
 }
 
+// This module can't import the C library. These values are the same on Linux and macOS.
+private let ENOMEM: Int32 = 12
+private let ENFILE: Int32 = 23
+private let EMFILE: Int32 = 24
+
 /// An error from a file operation.
 package struct DiskError: Error, Equatable, Sendable {
   /// The category of the error.
@@ -220,11 +225,11 @@ package struct DiskError: Error, Equatable, Sendable {
     self.code = code
   }
 
-  /// Whether the error is `ENFILE` or `EMFILE`, which have the same values on Linux and macOS.
-  package var isOutOfDescriptors: Bool { code == 23 || code == 24 }
+  /// Whether the system or the process ran out of file descriptors.
+  package var isOutOfDescriptors: Bool { code == ENFILE || code == EMFILE }
 
   /// Whether the process ran out of memory or file descriptors, so that a retry may succeed.
-  package var isResourceShortage: Bool { isOutOfDescriptors || code == 12 }
+  package var isResourceShortage: Bool { isOutOfDescriptors || code == ENOMEM }
 }
 
 extension DiskError: CustomStringConvertible {

@@ -10,14 +10,6 @@ package struct TLSCertificate: Equatable, Sendable {
   package let validity: ClosedRange<Int64>
   let issuer: String
 
-  private enum Name {
-    static let common: Int32 = 13
-    static let alternative: Int32 = 85
-    /// OpenSSL's `GEN_DNS` name type.
-    static let host: Int32 = 2
-    static let address: Int32 = 7
-  }
-
   init(_ certificate: TLSObject, _ library: TLSLibrary) {
     commonName = Self.commonName(of: library.X509_get_subject_name(certificate), library)
     issuer = Self.commonName(of: library.X509_get_issuer_name(certificate), library)
@@ -32,8 +24,8 @@ package struct TLSCertificate: Equatable, Sendable {
   /// This uses the explicit ASN.1 length so that an embedded null byte can't be used to spoof a
   /// shorter name.
   private static func commonName(of subject: TLSObject, _ library: TLSLibrary) -> String {
-    let index = library.X509_NAME_get_index_by_NID(subject, Name.common, -1)
-    guard index >= 0, library.X509_NAME_get_index_by_NID(subject, Name.common, index) < 0 else {
+    let index = library.X509_NAME_get_index_by_NID(subject, NID_commonName, -1)
+    guard index >= 0, library.X509_NAME_get_index_by_NID(subject, NID_commonName, index) < 0 else {
       return ""
     }
     let value = library.X509_NAME_ENTRY_get_data(library.X509_NAME_get_entry(subject, index))
@@ -48,7 +40,7 @@ package struct TLSCertificate: Equatable, Sendable {
 
   private static func hosts(of certificate: TLSObject, _ library: TLSLibrary) -> [String] {
     // SAFETY: both output parameters may be null.
-    let names = library.X509_get_ext_d2i(certificate, Name.alternative, nil, nil)
+    let names = library.X509_get_ext_d2i(certificate, NID_subject_alt_name, nil, nil)
     guard names != 0 else { return [] }
     defer { library.GENERAL_NAMES_free(names) }
     var hosts: [String] = []
@@ -59,15 +51,15 @@ package struct TLSCertificate: Equatable, Sendable {
         library.OPENSSL_sk_value(names, index),
         &kind
       )
-      guard kind == Name.host || kind == Name.address else { continue }
+      guard kind == GEN_DNS || kind == GEN_IPADD else { continue }
       let bytes = bytes(of: value, library)
       let host =
-        kind == Name.address
+        kind == GEN_IPADD
         ? SocketAddress.host(of: bytes)
         : String(validating: bytes, as: UTF8.self).map { $0.lowercased() }
       // A DNS name that looks like an IP address must not count as that address.
       guard let host,
-        kind == Name.address || !host.contains(":") && host.contains(where: \.isLetter)
+        kind == GEN_IPADD || !host.contains(":") && host.contains(where: \.isLetter)
       else { continue }
       hosts.append(host)
     }

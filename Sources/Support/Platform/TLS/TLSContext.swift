@@ -65,42 +65,22 @@ package final class TLSContext: @unchecked Sendable {
     library.SSL_CTX_free(context)
   }
 
-  /// The protocol version that members must use.
-  static let tls13 = 0x0304
-
-  private enum Setting {
-    static let mode: Int32 = 33
-    /// `SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER | SSL_MODE_RELEASE_BUFFERS`.
-    static let modes = 0x2 | 0x10
-    static let clearMode: Int32 = 78
-    /// The mode in which `SSL_read` skips any number of records without application data.
-    static let autoRetry = 0x4
-    static let maxCertificateChainSize: Int32 = 51
-    static let sessionCache: Int32 = 44
-    static let minProtocolVersion: Int32 = 123
-    static let tls12 = 0x0303
-    /// The TLS 1.2 cipher suites that have forward secrecy and authenticated encryption.
-    static let tls12Ciphers = "ECDHE+AESGCM:ECDHE+CHACHA20"
-    static let groups: Int32 = 92
-    /// Disables compressed records, and the compressed certificates of OpenSSL 3.2 and later.
-    static let noCompression: UInt64 = 1 << 17 | 1 << 34
-    /// Leaves the session out of tickets, or OpenSSL would parse a certificate for each one.
-    static let noStatelessTickets: UInt64 = 1 << 14
-    static let noRenegotiation: UInt64 = 1 << 30
-    static let verifyPeer: Int32 = 1
-  }
+  /// The TLS 1.2 cipher suites that have forward secrecy and authenticated encryption.
+  private static let tls12Ciphers = "ECDHE+AESGCM:ECDHE+CHACHA20"
 
   private func configure() {
     // Older etcd clients support only TLS 1.2.
     // SAFETY: OpenSSL doesn't retain the string.
     let allowsTLS12 =
-      unsafe side != .dialing && library.SSL_CTX_set_cipher_list(context, Setting.tls12Ciphers) == 1
-    let minVersion = allowsTLS12 ? Setting.tls12 : Self.tls13
+      unsafe side != .dialing && library.SSL_CTX_set_cipher_list(context, Self.tls12Ciphers) == 1
+    let minVersion = allowsTLS12 ? TLS1_2_VERSION : TLS1_3_VERSION
+    let modes = SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER | SSL_MODE_RELEASE_BUFFERS
     // SAFETY: these commands ignore the pointer argument.
-    _ = library.SSL_CTX_ctrl(context, Setting.minProtocolVersion, minVersion, nil)
-    _ = library.SSL_CTX_ctrl(context, Setting.mode, Setting.modes, nil)
-    _ = library.SSL_CTX_ctrl(context, Setting.clearMode, Setting.autoRetry, nil)
-    _ = library.SSL_CTX_ctrl(context, Setting.sessionCache, 0, nil)
+    _ = library.SSL_CTX_ctrl(context, SSL_CTRL_SET_MIN_PROTO_VERSION, minVersion, nil)
+    _ = library.SSL_CTX_ctrl(context, SSL_CTRL_MODE, modes, nil)
+    // In this mode, `SSL_read` would skip any number of records without application data.
+    _ = library.SSL_CTX_ctrl(context, SSL_CTRL_CLEAR_MODE, SSL_MODE_AUTO_RETRY, nil)
+    _ = library.SSL_CTX_ctrl(context, SSL_CTRL_SET_SESS_CACHE_MODE, SSL_SESS_CACHE_OFF, nil)
     // Every client supports one of these groups. Enabling all of OpenSSL 3.0's groups triples the
     // cost of a handshake. In TLS 1.2, the list must also include the curve of a client's key.
     let groups = allowsTLS12 ? "X25519:P-256:P-384:P-521" : "X25519:P-256"
@@ -110,14 +90,18 @@ package final class TLSContext: @unchecked Sendable {
       _ = library.takeErrorReason()
       _ = setGroups(groups)
     }
-    _ = library.SSL_CTX_set_options(context, Setting.noCompression | Setting.noRenegotiation)
-    _ = library.SSL_CTX_set_options(context, Setting.noStatelessTickets)
+    _ = library.SSL_CTX_set_options(context, SSL_OP_NO_COMPRESSION | SSL_OP_NO_RENEGOTIATION)
+    // OpenSSL 3.2 adds compressed certificates, which `HandshakeScreen` can't inspect.
+    _ = library.SSL_CTX_set_options(context, SSL_OP_NO_TX_CERTIFICATE_COMPRESSION)
+    _ = library.SSL_CTX_set_options(context, SSL_OP_NO_RX_CERTIFICATE_COMPRESSION)
+    // Leave the session out of tickets, or OpenSSL would parse a certificate for each one.
+    _ = library.SSL_CTX_set_options(context, SSL_OP_NO_TICKET)
     // Without a session ticket, clients that use Nagle's algorithm wait 40 ms for their first
     // response.
     _ = library.SSL_CTX_set_num_tickets(context, 1)
-    library.SSL_CTX_set_verify(context, Setting.verifyPeer, nil)
+    library.SSL_CTX_set_verify(context, SSL_VERIFY_PEER, nil)
     let limit = TLSSession.maxHandshakeByteCount
-    _ = library.SSL_CTX_ctrl(context, Setting.maxCertificateChainSize, limit, nil)
+    _ = library.SSL_CTX_ctrl(context, SSL_CTRL_SET_MAX_CERT_LIST, limit, nil)
     guard side != .dialing else { return }
     unsafe library.SSL_CTX_set_alpn_select_cb(
       context,
@@ -133,8 +117,8 @@ package final class TLSContext: @unchecked Sendable {
   private func setGroups(_ names: String) -> Bool {
     // SAFETY: OpenSSL doesn't modify or retain the string.
     unsafe names.withCString {
-      unsafe library.SSL_CTX_ctrl(context, Setting.groups, 0, UnsafeMutableRawPointer(mutating: $0))
-        == 1
+      let list = unsafe UnsafeMutableRawPointer(mutating: $0)
+      return unsafe library.SSL_CTX_ctrl(context, SSL_CTRL_SET_GROUPS_LIST, 0, list) == 1
     }
   }
 
@@ -150,9 +134,7 @@ package final class TLSContext: @unchecked Sendable {
     _ selected: UnsafeMutablePointer<UnsafePointer<UInt8>?>?,
     _ selectedLength: UnsafeMutablePointer<UInt8>?
   ) -> Int32 {
-    let success: Int32 = 0
-    let noMatch: Int32 = 3
-    guard let offered = unsafe offered else { return noMatch }
+    guard let offered = unsafe offered else { return SSL_TLSEXT_ERR_NOACK }
     // SAFETY: `offered` holds `count` bytes of length-prefixed protocol names.
     let bytes = unsafe UnsafeBufferPointer(start: offered, count: count)
     for candidate in protocols {
@@ -163,11 +145,11 @@ package final class TLSContext: @unchecked Sendable {
         if unsafe bytes[(offset + 1)..<(offset + 1 + length)].elementsEqual(candidate) {
           unsafe selected?.pointee = offered + offset + 1
           unsafe selectedLength?.pointee = UInt8(length)
-          return success
+          return SSL_TLSEXT_ERR_OK
         }
         offset += 1 + length
       }
     }
-    return noMatch
+    return SSL_TLSEXT_ERR_NOACK
   }
 }

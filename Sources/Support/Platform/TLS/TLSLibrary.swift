@@ -249,9 +249,6 @@ struct LibraryFunctions {
   /// The handle returned by `dlopen`.
   private let handle: UInt
 
-  /// `OPENSSL_INIT_NO_ATEXIT`.
-  private static let noCleanupAtExit: UInt64 = 0x80000
-
   #if canImport(Darwin)
   /// No flags are needed, because Darwin's two-level namespace already prevents symbol conflicts.
   private static let symbolIsolationFlags: Int32 = 0
@@ -284,7 +281,7 @@ struct LibraryFunctions {
     }
     // By default, OpenSSL frees its global state at exit, while other threads may still use it.
     let initialize: @convention(c) (UInt64, UInt) -> Int32 = try self("OPENSSL_init_crypto")
-    guard initialize(Self.noCleanupAtExit, 0) == 1 else {
+    guard initialize(OPENSSL_INIT_NO_ATEXIT, 0) == 1 else {
       throw TLSError("\(name) failed to initialize")
     }
   }

@@ -4,17 +4,6 @@ import RoostLibc
 struct TLSLoader {
   let library: TLSLibrary
 
-  private enum Setting {
-    static let setChain: Int32 = 88
-    static let chainCertificate: Int32 = 89
-    static let buildChain: Int32 = 105
-    static let getChain: Int32 = 115
-    /// Builds as much of a chain as possible, even if it can't be verified.
-    static let ignoreErrors = 0x8 | 0x10
-    /// Treats every certificate in a CA bundle as a trust anchor, even if it's an intermediate.
-    static let partialChain: UInt = 0x80000
-  }
-
   private func withBuffer<Result>(
     of file: TLSFiles.File,
     _ body: (TLSObject) throws(TLSError) -> Result
@@ -77,7 +66,8 @@ struct TLSLoader {
   func makeTrustStore(from authorities: [TLSObject]) -> TLSObject {
     let store = library.X509_STORE_new()
     precondition(store != 0, "failed to allocate a certificate store")
-    _ = library.X509_STORE_set_flags(store, Setting.partialChain)
+    // Treat every certificate in the bundle as a trust anchor, even if it's an intermediate.
+    _ = library.X509_STORE_set_flags(store, X509_V_FLAG_PARTIAL_CHAIN)
     for authority in authorities { _ = library.X509_STORE_add_cert(store, authority) }
     return store
   }
@@ -110,7 +100,7 @@ struct TLSLoader {
       // SAFETY: the context retains the certificate.
       unsafe _ = library.SSL_CTX_ctrl(
         context,
-        Setting.chainCertificate,
+        SSL_CTRL_CHAIN_CERT,
         1,
         UnsafeMutableRawPointer(bitPattern: intermediate)
       )
@@ -122,15 +112,17 @@ struct TLSLoader {
   /// Returns the DER encodings of the certificates that `context` sends in a handshake.
   func presentedChain(of context: TLSObject) -> [ArraySlice<UInt8>] {
     var issuers: TLSObject = 0
-    // SAFETY: `getChain` stores one pointer, and each encoding is copied before it is freed.
-    _ = unsafe library.SSL_CTX_ctrl(context, Setting.getChain, 0, &issuers)
+    // SAFETY: the command stores one pointer, and each encoding is copied before it is freed.
+    _ = unsafe library.SSL_CTX_ctrl(context, SSL_CTRL_GET_CHAIN_CERTS, 0, &issuers)
     // If the file has only a leaf, OpenSSL adds its issuers from the CA bundle in each handshake.
     let isAutomatic = issuers == 0
     if isAutomatic {
-      _ = library.SSL_CTX_ctrl(context, Setting.buildChain, Setting.ignoreErrors, nil)
-      _ = unsafe library.SSL_CTX_ctrl(context, Setting.getChain, 0, &issuers)
+      // Build as much of the chain as possible, even if it can't be verified.
+      let flags = SSL_BUILD_CHAIN_FLAG_IGNORE_ERROR | SSL_BUILD_CHAIN_FLAG_CLEAR_ERROR
+      _ = library.SSL_CTX_ctrl(context, SSL_CTRL_BUILD_CERT_CHAIN, flags, nil)
+      _ = unsafe library.SSL_CTX_ctrl(context, SSL_CTRL_GET_CHAIN_CERTS, 0, &issuers)
     }
-    defer { if isAutomatic { _ = library.SSL_CTX_ctrl(context, Setting.setChain, 0, nil) } }
+    defer { if isAutomatic { _ = library.SSL_CTX_ctrl(context, SSL_CTRL_CHAIN, 0, nil) } }
     let indices = 0..<max(0, library.OPENSSL_sk_num(issuers))
     let leaf = library.SSL_CTX_get0_certificate(context)
     return ([leaf] + indices.map { library.OPENSSL_sk_value(issuers, $0) }).map { certificate in
@@ -162,14 +154,11 @@ struct TLSLoader {
       )
       throw TLSError(
         "other members would reject \(file.path): \(problem) (CA: \(authority))",
-        isNotYetValid: code == notYetValidCode
+        isNotYetValid: code == X509_V_ERR_CERT_NOT_YET_VALID
       )
     }
   }
 }
-
-/// `X509_V_ERR_CERT_NOT_YET_VALID`.
-private let notYetValidCode: Int32 = 9
 
 /// A passphrase callback that always fails, so OpenSSL doesn't block on a terminal prompt.
 private let noPassphrase: TLSLibrary.PassphraseCallback = { _, _, _, _ in -1 }
@@ -191,13 +180,12 @@ extension TLSLibrary {
     defer { ERR_clear_error() }
     let storeContext = X509_STORE_CTX_new()
     defer { X509_STORE_CTX_free(storeContext) }
-    let unspecified: Int32 = 1
     guard X509_STORE_CTX_init(storeContext, authorities, certificate, intermediates) == 1,
       unsafe X509_STORE_CTX_set_default(storeContext, purpose.rawValue) == 1
-    else { return unspecified }
+    else { return X509_V_ERR_UNSPECIFIED }
     if X509_verify_cert(storeContext) == 1 { return 0 }
     let code = X509_STORE_CTX_get_error(storeContext)
-    return code == 0 ? unspecified : code
+    return code == 0 ? X509_V_ERR_UNSPECIFIED : code
   }
 
   /// Describes a verification error, for display after the name of the peer or file.
@@ -208,25 +196,29 @@ extension TLSLibrary {
     at host: String? = nil
   ) -> String {
     switch (code, certificate) {
-    case (notYetValidCode, let leaf?):
+    case (X509_V_ERR_CERT_NOT_YET_VALID, let leaf?):
       return """
         certificate is not valid until \
         \(TLSCertificate.formatDate(leaf.validity.lowerBound)); check for clock skew
         """
-    case (10, let leaf?):
+    case (X509_V_ERR_CERT_HAS_EXPIRED, let leaf?):
       // The expired certificate may be a CA's rather than the leaf.
       guard leaf.validity.upperBound < Int64(SystemClock.wallClock().seconds) else {
         return "CA certificate has expired"
       }
       return "certificate expired on \(TLSCertificate.formatDate(leaf.validity.upperBound))"
-    case (2, let leaf?), (18, let leaf?), (19, let leaf?), (20, let leaf?), (21, let leaf?):
+    case (X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT, let leaf?),
+      (X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT, let leaf?),
+      (X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN, let leaf?),
+      (X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY, let leaf?),
+      (X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE, let leaf?):
       let issuer = leaf.issuer.isEmpty ? "" : " ('\(leaf.issuer)')"
       return "certificate signed by unknown authority\(issuer)"
-    case (26, _):
+    case (X509_V_ERR_INVALID_PURPOSE, _):
       return purpose == .server
         ? "certificate is not valid for server authentication (extended key usage)"
         : "certificate is not valid for client authentication (extended key usage)"
-    case (62, let leaf?), (64, let leaf?):
+    case (X509_V_ERR_HOSTNAME_MISMATCH, let leaf?), (X509_V_ERR_IP_ADDRESS_MISMATCH, let leaf?):
       return
         "certificate is valid for \(leaf.hostsDescription), not for \(host ?? "this address")"
     default:

@@ -35,18 +35,6 @@ package final class TLSSession {
     static let hello = 176 << 10
   }
 
-  private enum Code {
-    static let wantRead: Int32 = 2
-    static let zeroReturn: Int32 = 6
-    static let callbackArgument: Int32 = 16
-    static let serverName: Int32 = 55
-    static let pendingByteCount: Int32 = 10
-    /// Disallows partial wildcards and never matches the host against the common name.
-    static let hostFlags: UInt32 = 0x4 | 0x20
-    static let alert: UInt8 = 21
-    static let handshake: UInt8 = 22
-  }
-
   private let context: TLSContext
   let session: TLSObject
   private var input: TLSObject = 0
@@ -110,13 +98,13 @@ package final class TLSSession {
     // SAFETY: the callback runs only within this object's methods. `start` points to `count` bytes
     // in OpenSSL's writable message buffer, which begin with a header of four bytes.
     let owner = unsafe Unmanaged.passUnretained(self).toOpaque()
-    _ = unsafe library.SSL_ctrl(session, Code.callbackArgument, 0, owner)
+    _ = unsafe library.SSL_ctrl(session, SSL_CTRL_SET_MSG_CALLBACK_ARG, 0, owner)
     unsafe library.SSL_set_msg_callback(session) { isSent, version, kind, start, count, _, owner in
-      guard isSent == 0, kind == Int32(Code.handshake), let owner = unsafe owner else { return }
+      guard isSent == 0, kind == Int32(SSL3_RT_HANDSHAKE), let owner = unsafe owner else { return }
       let session = unsafe Unmanaged<TLSSession>.fromOpaque(owner).takeUnretainedValue()
       let buffer = unsafe UnsafeMutableRawBufferPointer(start: start, count: count)
       let message = unsafe [UInt8](buffer)
-      let isTLS13 = version == TLSContext.tls13
+      let isTLS13 = version == TLS1_3_VERSION
       do throws(TLSError) {
         try session.screen.check(message[4...], type: message[0], isTLS13: isTLS13)
       } catch {
@@ -138,7 +126,7 @@ package final class TLSSession {
 
   private func hasPendingBytes(_ buffer: TLSObject) -> Bool {
     // SAFETY: this command ignores the pointer argument.
-    library.BIO_ctrl(buffer, Code.pendingByteCount, 0, nil) > 0
+    library.BIO_ctrl(buffer, BIO_CTRL_PENDING, 0, nil) > 0
   }
 
   /// Offers an ALPN protocol of at most 255 bytes, which a server that doesn't know it ignores.
@@ -155,8 +143,9 @@ package final class TLSSession {
   private func configureClient(_ host: String) throws(SystemError) {
     library.SSL_set_connect_state(session)
     let verifyParameters = library.SSL_get0_param(session)
+    let hostFlags = X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS | X509_CHECK_FLAG_NEVER_CHECK_SUBJECT
+    library.X509_VERIFY_PARAM_set_hostflags(verifyParameters, hostFlags)
     // SAFETY: OpenSSL copies the strings.
-    library.X509_VERIFY_PARAM_set_hostflags(verifyParameters, Code.hostFlags)
     if unsafe library.X509_VERIFY_PARAM_set1_ip_asc(verifyParameters, host) == 1 { return }
     // An empty name would disable host name verification.
     guard !host.isEmpty, unsafe library.X509_VERIFY_PARAM_set1_host(verifyParameters, host, 0) == 1
@@ -164,7 +153,12 @@ package final class TLSSession {
       throw SystemError("TLS", message: "invalid server name '\(host)'")
     }
     _ = unsafe host.withCString {
-      unsafe library.SSL_ctrl(session, Code.serverName, 0, UnsafeMutableRawPointer(mutating: $0))
+      unsafe library.SSL_ctrl(
+        session,
+        SSL_CTRL_SET_TLSEXT_HOSTNAME,
+        TLSEXT_NAMETYPE_host_name,
+        UnsafeMutableRawPointer(mutating: $0)
+      )
     }
   }
 
@@ -201,8 +195,8 @@ package final class TLSSession {
     count: Int
   ) -> (count: Int, failure: SystemError?) {
     precondition(start >= Self.headroom, "not enough headroom before the ciphertext")
-    if receivedByteCount == 0, host != nil, buffer[start] != Code.handshake,
-      buffer[start] != Code.alert
+    if receivedByteCount == 0, host != nil, buffer[start] != SSL3_RT_HANDSHAKE,
+      buffer[start] != SSL3_RT_ALERT
     {
       return (0, Self.plaintextPeerError("peer is not using TLS"))
     }
@@ -259,12 +253,12 @@ package final class TLSSession {
         continue
       }
       switch library.SSL_get_error(session, result) {
-      case Code.wantRead:
+      case SSL_ERROR_WANT_READ:
         guard !isBetweenRecords, hasPendingBytes(input) else { return }
         controlRecordCount += 1
         guard controlRecordCount > Self.maxControlRecords else { continue }
         throw SystemError("TLS", message: "peer sent too many records without data")
-      case Code.zeroReturn:
+      case SSL_ERROR_ZERO_RETURN:
         receivedCloseNotify = true
         return
       default: throw failure()
@@ -281,7 +275,7 @@ package final class TLSSession {
     if result == 1 {
       isEstablished = true
       isBetweenRecords = !hasPendingBytes(input)
-    } else if library.SSL_get_error(session, result) != Code.wantRead {
+    } else if library.SSL_get_error(session, result) != SSL_ERROR_WANT_READ {
       throw failure()
     } else if receivedByteCount >= Self.maxHandshakeByteCount {
       throw SystemError("TLS", message: "handshake exceeds \(Self.maxHandshakeByteCount) bytes")
@@ -330,7 +324,7 @@ package final class TLSSession {
   /// Moves all pending ciphertext to the end of `output`.
   package func drainOutput(into output: inout [UInt8]) {
     // SAFETY: no pointer escapes, and `BIO_read` initializes the buffer before it's copied.
-    let count = library.BIO_ctrl(self.output, Code.pendingByteCount, 0, nil)
+    let count = library.BIO_ctrl(self.output, BIO_CTRL_PENDING, 0, nil)
     guard count > 0 else { return }
     bufferSize = max(bufferSize, count)
     unsafe withUnsafeTemporaryAllocation(of: UInt8.self, capacity: count) { rawBuffer in
@@ -354,7 +348,7 @@ package final class TLSSession {
       return TLSPeer(certificate: nil, hasMemberCertificate: false)
     }
     let hasMemberCertificate =
-      Int(library.SSL_version(session)) >= TLSContext.tls13
+      Int(library.SSL_version(session)) >= TLS1_3_VERSION
       && library.verify(
         certificate,
         library.SSL_get_peer_cert_chain(session),
@@ -375,7 +369,7 @@ package final class TLSSession {
   }
 
   private func failure() -> SystemError {
-    let code = Int32(truncatingIfNeeded: library.ERR_peek_error() & 0x7F_FFFF)
+    let code = Int32(truncatingIfNeeded: library.ERR_peek_error() & ERR_REASON_MASK)
     let reason = library.takeErrorReason()
     let verifyResult = Int32(library.SSL_get_verify_result(session))
     let errorMessage =
@@ -397,14 +391,20 @@ package final class TLSSession {
   /// Returns an actionable message for a common OpenSSL reason code, or `nil` for other codes.
   private func message(for code: Int32) -> String? {
     switch code {
-    // Alerts received from the peer are reported as 1000 plus the alert number.
-    case 1042, 1043, 1046: "peer rejected the local certificate; see the peer's log for details"
-    case 1045: "peer rejected the local certificate as expired"
-    case 1048: "peer does not trust the CA that signed the local certificate"
-    case 1050: "peer rejected the handshake or the local certificate; see the peer's log"
-    case 1116: "peer requires a client certificate; pass --tls-certificate and --tls-key"
-    case 1070, 258: "peer does not support TLS \(host == nil ? "1.2 or " : "")1.3"
-    case 193: "no shared cipher; TLS 1.2 requires ECDHE with AES-GCM or ChaCha20-Poly1305"
+    case SSL_R_SSLV3_ALERT_BAD_CERTIFICATE, SSL_R_SSLV3_ALERT_UNSUPPORTED_CERTIFICATE,
+      SSL_R_SSLV3_ALERT_CERTIFICATE_UNKNOWN:
+      "peer rejected the local certificate; see the peer's log for details"
+    case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED: "peer rejected the local certificate as expired"
+    case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
+      "peer does not trust the CA that signed the local certificate"
+    case SSL_R_TLSV1_ALERT_DECODE_ERROR:
+      "peer rejected the handshake or the local certificate; see the peer's log"
+    case SSL_R_TLSV13_ALERT_CERTIFICATE_REQUIRED:
+      "peer requires a client certificate; pass --tls-certificate and --tls-key"
+    case SSL_R_TLSV1_ALERT_PROTOCOL_VERSION, SSL_R_UNSUPPORTED_PROTOCOL:
+      "peer does not support TLS \(host == nil ? "1.2 or " : "")1.3"
+    case SSL_R_NO_SHARED_CIPHER:
+      "no shared cipher; TLS 1.2 requires ECDHE with AES-GCM or ChaCha20-Poly1305"
     default: nil
     }
   }
