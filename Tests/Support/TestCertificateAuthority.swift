@@ -8,9 +8,10 @@ package final class TestCertificateAuthority: Sendable {
   /// Whether this machine has both the TLS library and the `openssl` command.
   static var isAvailable: Bool { (try? TLSLibrary.shared.get()) != nil && opensslPath != nil }
 
-  private static let opensslPath = ["/usr/bin/openssl", "/usr/local/bin/openssl"].first {
-    FileManager.default.isExecutableFile(atPath: $0)
-  }
+  /// The first `openssl` in `PATH`, which is the one that `kvctl setup` runs.
+  private static let opensslPath = ProcessInfo.processInfo.environment["PATH"]?
+    .split(separator: ":").map { "\($0)/openssl" }
+    .first { FileManager.default.isExecutableFile(atPath: $0) }
 
   package struct Identity: Sendable {
     package let certificate: String
@@ -44,7 +45,7 @@ package final class TestCertificateAuthority: Sendable {
     ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "\(name).key"]
   }
 
-  /// Issues a certificate, which is already expired if `days` is negative.
+  /// Issues a certificate that is valid from now on.
   package func issueCertificate(
     _ name: String,
     hosts: [String] = ["IP:127.0.0.1"],
@@ -69,6 +70,29 @@ package final class TestCertificateAuthority: Sendable {
       "-copy_extensions", "copyall", "-out", "\(file).pem",
     ])
     return Identity(certificate: "\(directory)/\(file).pem", key: "\(directory)/\(file).key")
+  }
+
+  /// Issues a certificate that expired on January 2, 2020.
+  package func issueExpiredCertificate(_ name: String) throws -> Identity {
+    let identity = try issueCertificate(name)
+    // Only `openssl ca` can set dates in the past in every version, and it needs these files.
+    let configuration = """
+      [expired]
+      database = index.txt
+      serial = serial.txt
+      policy = policy
+      copy_extensions = copyall
+      [policy]
+      commonName = supplied
+      """
+    try configuration.write(toFile: "\(directory)/ca.conf", atomically: false, encoding: .utf8)
+    try "".write(toFile: "\(directory)/index.txt", atomically: false, encoding: .utf8)
+    try run([
+      "ca", "-batch", "-config", "ca.conf", "-name", "expired", "-cert", "ca.pem", "-keyfile",
+      "ca.key", "-md", "sha256", "-rand_serial", "-startdate", "20200101000000Z", "-enddate",
+      "20200102000000Z", "-in", "\(name).csr", "-outdir", ".", "-out", identity.certificate,
+    ])
+    return identity
   }
 
   /// Runs `openssl` in the temporary directory.

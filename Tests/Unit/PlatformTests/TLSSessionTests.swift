@@ -286,9 +286,9 @@ struct TLSSessionTests {
     }
     var errors = try failures(nil)
     #expect(errors.client == nil && errors.server == nil)
-    errors = try failures(try authority.issueCertificate("old", days: -1))
+    errors = try failures(try authority.issueExpiredCertificate("old"))
     #expect(errors.client == "peer rejected the local certificate as expired")
-    #expect(errors.server?.hasPrefix("certificate expired on 20") == true)
+    #expect(errors.server == "certificate expired on 2020-01-02")
     errors = try failures(try otherCA.issueCertificate("billing"))
     #expect(errors.client == "peer does not trust the CA that signed the local certificate")
     #expect(errors.server?.hasSuffix("by unknown authority ('stranger')") == true)
@@ -379,7 +379,7 @@ struct TLSSessionTests {
         == "certificate 2 in \(identityB.certificate) is malformed or incomplete"
     )
     #expect(loadError("/tmp/no-such", identityA.key) == "/tmp/no-such: No such file or directory")
-    let expired = try authority.issueCertificate("old", days: -1)
+    let expired = try authority.issueExpiredCertificate("old")
     #expect(loadError(expired.certificate, expired.key).contains("certificate expired on 20"))
     let serverOnly = try authority.issueCertificate("web", extendedKeyUsage: "serverAuth")
     #expect(
