@@ -16,6 +16,15 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
+// Headers before Linux 6.1, such as Ubuntu 22.04's, lack these flags. A kernel that is that old
+// rejects them, and the journal then uses a writer thread.
+#ifndef IORING_SETUP_DEFER_TASKRUN
+#define IORING_SETUP_TASKRUN_FLAG (1U << 9)
+#define IORING_SETUP_SINGLE_ISSUER (1U << 12)
+#define IORING_SETUP_DEFER_TASKRUN (1U << 13)
+#define IORING_SQ_TASKRUN (1U << 2)
+#endif
+
 static int ring_setup(unsigned entries, struct io_uring_params *parameters) {
   return (int)syscall(__NR_io_uring_setup, entries, parameters);
 }
