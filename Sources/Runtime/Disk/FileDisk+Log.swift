@@ -11,6 +11,9 @@ protocol LogWriter: AnyObject {
   func releaseBuffer(_ number: UInt64)
 }
 
+/// The temporary file on which the writers try direct I/O.
+private let probeFileName = "probe.new"
+
 /// An open log segment, shared by its in-flight writes.
 private final class OpenLogFile: Sendable {
   let file: File
@@ -18,7 +21,7 @@ private final class OpenLogFile: Sendable {
   init(_ file: consuming File) { self.file = file }
 }
 
-/// A cache of the most recently written log segment, opened for direct I/O.
+/// A cache of the most recently written log segment.
 private struct OpenFiles {
   private var cached: (name: String, file: OpenLogFile)?
   /// Whether the files are written through io_uring.
@@ -27,28 +30,21 @@ private struct OpenFiles {
   /// shared lock, and the next process waits for that lock in
   /// ``DataFiles/waitForEarlierWrites(to:)``.
   ///
-  /// The thread backend needs no lock, because its writes can't outlive the process. Unlike
-  /// io_uring, it falls back to buffered I/O if the file system doesn't support direct I/O.
+  /// The thread backend needs no lock, because its writes can't outlive the process.
   let usesIOUring: Bool
+  private let access: File.Access
 
-  init(forRing usesIOUring: Bool) { self.usesIOUring = usesIOUring }
+  init(forRing usesIOUring: Bool, access: File.Access = .direct) {
+    self.usesIOUring = usesIOUring
+    self.access = access
+  }
 
   mutating func file(_ name: String, in files: DataFiles) throws(SystemError) -> OpenLogFile {
     if let cached, cached.name == name { return cached.file }
-    let file = OpenLogFile(try openFile(name, in: files))
+    let file = OpenLogFile(try files.open(name, for: access))
+    if usesIOUring { try file.file.lock(.shared) }
     cached = (name, file)
     return file
-  }
-
-  private func openFile(_ name: String, in files: DataFiles) throws(SystemError) -> File {
-    do throws(SystemError) {
-      let file = try files.open(name, for: .direct)
-      if usesIOUring { try file.lock(.shared) }
-      return file
-    } catch {
-      guard !usesIOUring, error.isNotSupported else { throw error }
-      return try files.open(name, for: .writing)
-    }
   }
 }
 
@@ -149,8 +145,6 @@ final class RingWriter: LogWriter {
 }
 
 extension RingWriter {
-  private static let probeFileName = "probe.new"
-
   /// Returns the reason io_uring is unavailable, or `nil` if a test write succeeds.
   static func unavailabilityReason(in files: DataFiles) -> String? {
     defer { try? files.perform(.remove(probeFileName)) }
@@ -183,7 +177,7 @@ final class ThreadWriter: LogWriter {
   private let files: DataFiles
   private let completions: DiskCompletionQueue
   private let worker: Worker
-  private var openFiles = OpenFiles(forRing: false)
+  private var openFiles: OpenFiles
   /// The buffers of the writes submitted to the worker thread.
   private var inFlight: [UInt64: DiskBuffer] = [:]
 
@@ -191,6 +185,25 @@ final class ThreadWriter: LogWriter {
     self.files = files
     self.completions = completions
     worker = try Worker(named: "journal-log")
+    openFiles = OpenFiles(forRing: false, access: Self.preferredAccess(in: files))
+  }
+
+  /// Selects direct I/O if a test write succeeds, and otherwise buffered I/O, which always works.
+  ///
+  /// Some FUSE file systems accept `O_DIRECT`, and then reject each write.
+  private static func preferredAccess(in files: DataFiles) -> File.Access {
+    defer { try? files.perform(.remove(probeFileName)) }
+    let buffer = DiskBuffer(capacity: DiskBuffer.alignment)
+    buffer.reset(byteCount: DiskBuffer.alignment)
+    defer { withExtendedLifetime(buffer) {} }
+    do throws(SystemError) {
+      _ = try files.open(probeFileName, for: .creating)
+      // SAFETY: The buffer outlives the call.
+      try unsafe files.open(probeFileName, for: .direct).write(buffer.unsafeBytes, at: 0)
+      return .direct
+    } catch {
+      return .writing
+    }
   }
 
   func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) -> Bool {
