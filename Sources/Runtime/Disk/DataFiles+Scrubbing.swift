@@ -6,11 +6,7 @@ extension DataFiles {
   package func status(of name: String) throws(DiskError) -> FileStatus {
     do throws(SystemError) {
       let file = try open(name, for: .reading)
-      let (inode, birth) = try file.identity()
-      return FileStatus(
-        byteCount: try file.byteCount(),
-        identity: FileIdentity(inode: inode, birthTime: birth)
-      )
+      return FileStatus(byteCount: try file.byteCount(), identity: try FileIdentity(of: file))
     } catch {
       throw DiskError("read", name, error)
     }

@@ -102,8 +102,7 @@ package final class DataFiles: ReadableFiles, Sendable {
 
   package func identity(of name: String) throws(DiskError) -> FileIdentity {
     do throws(SystemError) {
-      let (inode, birth) = try open(name, for: .reading).identity()
-      return FileIdentity(inode: inode, birthTime: birth)
+      return try FileIdentity(of: open(name, for: .reading))
     } catch {
       throw DiskError("read", name, error)
     }
@@ -283,6 +282,13 @@ final class FillProgress: Sendable {
   static func chunkByteCount(after previous: Int, nanoseconds: UInt64) -> Int {
     let ideal = previous * 16_000_000 / max(Int(clamping: nanoseconds), 1)
     return max(unit, min(ideal, 2 * previous, 1 << 20) / unit * unit)
+  }
+}
+
+extension FileIdentity {
+  init(of file: borrowing File) throws(SystemError) {
+    let (inode, birth) = try file.identity()
+    self.init(inode: inode, birthTime: birth, hasStableInode: file.hasStableInode)
   }
 }
 

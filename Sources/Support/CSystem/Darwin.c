@@ -174,6 +174,12 @@ void roost_prefetch_file(int descriptor) { (void)descriptor; }
 
 void roost_drop_cache(int descriptor) { (void)descriptor; }
 
+// APFS and HFS+ have birth times, so only other file systems would depend on inode numbers.
+int roost_has_stable_inode(int descriptor) {
+  (void)descriptor;
+  return 0;
+}
+
 int roost_file_identity(int descriptor, uint64_t *inode, uint64_t *birth) {
   struct stat status;
   if (fstat(descriptor, &status) != 0) return -1;

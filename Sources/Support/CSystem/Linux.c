@@ -201,6 +201,24 @@ void roost_prefetch_file(int descriptor) {
 
 void roost_drop_cache(int descriptor) { posix_fadvise(descriptor, 0, 0, POSIX_FADV_DONTNEED); }
 
+// Other file systems may renumber a file at each mount, or when it leaves the kernel's cache. They
+// include FUSE, 9p, and the many drivers that share a host's folder with a virtual machine.
+int roost_has_stable_inode(int descriptor) {
+  struct statfs file_system;
+  if (fstatfs(descriptor, &file_system) != 0) return 0;
+  switch (file_system.f_type) {
+  case BTRFS_SUPER_MAGIC:
+  case EXT4_SUPER_MAGIC:
+  case F2FS_SUPER_MAGIC:
+  case NFS_SUPER_MAGIC:
+  case OVERLAYFS_SUPER_MAGIC:
+  case RAMFS_MAGIC:
+  case TMPFS_MAGIC:
+  case XFS_SUPER_MAGIC: return 1;
+  default: return 0;
+  }
+}
+
 int roost_file_identity(int descriptor, uint64_t *inode, uint64_t *birth) {
   struct statx extended_status;
   if (statx(descriptor, "", AT_EMPTY_PATH, STATX_INO | STATX_BTIME, &extended_status) == 0) {

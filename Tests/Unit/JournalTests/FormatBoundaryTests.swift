@@ -205,6 +205,10 @@ import Testing
       (file(1, 0), file(2, 0)),
     ]
     #expect(pairs.map { $0.isSameFile(as: $1) } == [true, true, true, false])
+    // Where inode numbers change, only birth times tell files apart.
+    let renumbered = [0, 5, 6].map { FileIdentity(inode: 2, birthTime: $0, hasStableInode: false) }
+    #expect(renumbered.map { $0.isSameFile(as: file(1, 5)) } == [true, true, false])
+    #expect(renumbered.map { file(1, 5).isSameFile(as: $0) } == [true, true, false])
     let errors = [5, 12, 23, 24].map {
       DiskError(operation: "", file: "", reason: .failed, code: $0)
     }

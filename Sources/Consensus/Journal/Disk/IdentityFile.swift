@@ -9,18 +9,22 @@ package struct FileIdentity: Hashable, Sendable {
   package let inode: UInt64
   /// The creation time in nanoseconds since the Unix epoch, or 0 if unavailable.
   package let birthTime: UInt64
+  /// Whether the file system preserves inode numbers, which the identity file doesn't record.
+  private let hasStableInode: Bool
 
-  package init(inode: UInt64, birthTime: UInt64) {
+  package init(inode: UInt64, birthTime: UInt64, hasStableInode: Bool = true) {
     self.inode = inode
     self.birthTime = birthTime
+    self.hasStableInode = hasStableInode
   }
 
   /// Returns whether both identities refer to the same file.
   ///
   /// Inode numbers are reused after a file is deleted, so the birth time takes precedence when
-  /// known.
+  /// known. Without a birth time or a stable inode number, a copy passes for the original.
   func isSameFile(as other: FileIdentity) -> Bool {
-    birthTime != 0 && other.birthTime != 0 ? birthTime == other.birthTime : inode == other.inode
+    if birthTime != 0, other.birthTime != 0 { return birthTime == other.birthTime }
+    return inode == other.inode || !hasStableInode || !other.hasStableInode
   }
 }
 

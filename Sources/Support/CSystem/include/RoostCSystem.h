@@ -152,6 +152,9 @@ void roost_prefetch_file(int descriptor);
 /// Evicts a file from the page cache.
 void roost_drop_cache(int descriptor);
 
+/// Returns 1 if a file's file system is known to preserve inode numbers, and otherwise 0.
+int roost_has_stable_inode(int descriptor);
+
 /// Gets the inode number and birth time, which distinguish a file from its copies. The birth time
 /// is in nanoseconds since the Unix epoch, or 0 if unavailable.
 int roost_file_identity(int descriptor, uint64_t *inode, uint64_t *birth);

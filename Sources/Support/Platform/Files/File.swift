@@ -87,6 +87,9 @@ package struct File: ~Copyable, Sendable {
     return (inode, birth)
   }
 
+  /// Whether the file system is known to preserve the inode number, even across mounts.
+  package var hasStableInode: Bool { roost_has_stable_inode(fd) != 0 }
+
   /// Returns the modification time in seconds since the Unix epoch.
   package func modificationTime() throws(SystemError) -> Int {
     var status = stat()
