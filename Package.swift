@@ -264,10 +264,15 @@ for target in package.targets where target.name == "kvctl" {
   target.swiftSettings?.append(.unsafeFlags(["-Osize"], .when(configuration: .release)))
 }
 
-// kvbench relies on Linux process statistics to measure servers, and the tests need Linux too.
+// kvbench relies on Linux's process statistics, and the tests of real files, sockets, and processes
+// rely on its system calls and commands.
 #if os(macOS)
+let linuxOnlyPaths = [
+  "Sources/Tools/kvbench", "Tests/ClusterSupport", "Tests/Extended", "Tests/Smoke",
+  "Tests/Unit/DiskTests", "Tests/Unit/PlatformTests",
+]
 package.products.removeAll { $0.name == "kvbench" }
-package.targets.removeAll { $0.name == "kvbench" || $0.path?.hasPrefix("Tests/") == true }
+for path in linuxOnlyPaths { package.targets.removeAll { $0.path?.hasPrefix(path) == true } }
 #endif
 
 // The fuzzer is opt-in because libFuzzer provides its own `main`. See Docs/CONTRIBUTING.md.

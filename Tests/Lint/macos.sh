@@ -68,8 +68,8 @@ for module in CAssets CChecksum CJobHook CSystem; do
   printf 'module Roost%s { header "%s" export * }\n' "$module" "$(ls "$PWD/Sources"/*/"$module/include/"*.h)"
 done >"$out/modules/module.modulemap"
 
-# List the modules and their paths in dependency order. Skip the tests and kvbench, which are
-# Linux-only, and RoostFoundation, which needs the SDK.
+# List the modules and their paths in dependency order. Skip kvbench, which needs Linux, and the
+# tests and RoostFoundation, which need the SDK.
 swift package describe --type json | python3 -c '
 import json, sys
 targets = {target["name"]: target for target in json.load(sys.stdin)["targets"]}

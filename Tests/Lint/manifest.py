@@ -11,15 +11,17 @@ import tempfile
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
-def dump_package(**variables):
+def dump_package(directory=ROOT, **variables):
     environment = {k: v for k, v in os.environ.items() if not k.startswith("ROOST_")} | variables
     with tempfile.TemporaryDirectory() as scratch:
         command = ["swift", "package", "--scratch-path", scratch, "dump-package"]
-        return subprocess.run(command, cwd=ROOT, env=environment, text=True, capture_output=True)
+        return subprocess.run(
+            command, cwd=directory, env=environment, text=True, capture_output=True
+        )
 
 
-def load_targets(**variables):
-    result = dump_package(**variables)
+def load_targets(directory=ROOT, **variables):
+    result = dump_package(directory, **variables)
     assert result.returncode == 0, result.stderr
     return json.loads(result.stdout)["targets"]
 
@@ -70,10 +72,24 @@ def wrong_selection():
         yield f"ROOST_ONLY must reject unknown names: {result.stderr}"
 
 
+def wrong_macos_targets():
+    manifest = (ROOT / "Package.swift").read_text()
+    with tempfile.TemporaryDirectory() as directory:
+        text = manifest.replace("os(macOS)", "true").replace("os(Linux)", "false")
+        pathlib.Path(directory, "Package.swift").write_text(text)
+        targets = load_targets(directory, ROOST_EXTENDED_TESTS="1")
+    tests = {target["name"] for target in targets if target["type"] == "test"}
+    expected = {path.name for path in ROOT.glob("Tests/Unit/*")} - {"DiskTests", "PlatformTests"}
+    if tests != expected:
+        yield f"macOS has missing or extra test targets: {sorted(tests ^ expected)}"
+    yield from undeclared_dependencies(targets)
+
+
 default = load_targets()
 extended = load_targets(ROOST_EXTENDED_TESTS="1")
 strict = load_targets(ROOST_EXTENDED_TESTS="1", ROOST_STRICT="1", ROOST_FUZZER="1")
 problems = [*undeclared_dependencies(extended), *undeclared_dependencies(strict)]
 problems += [*wrong_settings(extended, False), *wrong_settings(strict, True)]
 problems += [*wrong_tiers(default, extended), *wrong_selection(), *dependencies_on_tests(extended)]
+problems += wrong_macos_targets()
 sys.exit("\n".join(problems) or None)

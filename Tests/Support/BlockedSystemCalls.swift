@@ -12,25 +12,39 @@ package func onAnotherThread(_ body: @escaping @Sendable () -> Void) throws {
   done.wait()
 }
 
+#if os(Linux)
+private let BPF_LD: UInt64 = 0x00
+private let BPF_JMP: UInt64 = 0x05
+private let BPF_RET: UInt64 = 0x06
+private let BPF_JEQ: UInt64 = 0x10
+private let BPF_ABS: UInt64 = 0x20
+private let PR_SET_SECCOMP: Int32 = 22
+private let PR_SET_NO_NEW_PRIVS: Int32 = 38
+private let SECCOMP_MODE_FILTER: UInt = 2
+private let SECCOMP_RET_ERRNO: UInt64 = 0x0005_0000
+private let SECCOMP_RET_ALLOW: UInt64 = 0x7FFF_0000
+private let SYS_io_uring_setup: UInt64 = 425
+
+#if arch(x86_64)
+private let SYS_chmod: UInt64 = 90
+private let chmodSystemCall = SYS_chmod
+#else
+private let SYS_fchmodat: UInt64 = 53
+private let chmodSystemCall = SYS_fchmodat
+#endif
+
 /// Runs `body` on a thread where io_uring is blocked, as it is in many container runtimes.
 package func withoutIOUring(_ body: @escaping @Sendable () -> Void) throws {
-  let ioUringSetup: UInt64 = 425
   try onAnotherThread {
-    blockSystemCall(ioUringSetup, with: EPERM)
+    blockSystemCall(SYS_io_uring_setup, with: EPERM)
     body()
   }
 }
 
 /// Runs `body` on a thread where `chmod` fails, as it does for a socket on virtiofs.
 package func withoutChmod(_ body: @escaping @Sendable () -> Void) throws {
-  #if arch(x86_64)
-  let chmod: UInt64 = 90
-  #else
-  // Newer architectures have only `fchmodat`.
-  let chmod: UInt64 = 53
-  #endif
   try onAnotherThread {
-    blockSystemCall(chmod, with: EINVAL)
+    blockSystemCall(chmodSystemCall, with: EINVAL)
     body()
   }
 }
@@ -46,16 +60,19 @@ private func blockSystemCall(_ number: UInt64, with errno: Int32) {
   }
   let filter = [
     // Load the syscall number, return the error if it matches, and allow everything else.
-    instruction(0x20, 0), instruction(0x15, jumpIfNot: 1, number),
-    instruction(0x06, 0x0005_0000 | UInt64(errno)), instruction(0x06, 0x7FFF_0000),
+    instruction(BPF_LD | BPF_ABS, 0), instruction(BPF_JMP | BPF_JEQ, jumpIfNot: 1, number),
+    instruction(BPF_RET, SECCOMP_RET_ERRNO | UInt64(errno)),
+    instruction(BPF_RET, SECCOMP_RET_ALLOW),
   ]
   // SAFETY: the kernel copies the filter during the call.
   let result = unsafe filter.withUnsafeBufferPointer { filter in
     let program = [UInt(filter.count), UInt(bitPattern: filter.baseAddress)]
     return unsafe program.withUnsafeBufferPointer { program in
-      // Without root, PR_SET_SECCOMP (22) in filter mode (2) requires PR_SET_NO_NEW_PRIVS (38).
-      prctl(38, 1, 0, 0, 0) + prctl(22, 2, UInt(bitPattern: program.baseAddress), 0, 0)
+      // Without root, the second call requires the first.
+      prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+        + prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, UInt(bitPattern: program.baseAddress), 0, 0)
     }
   }
   precondition(result == 0, "failed to install seccomp filter")
 }
+#endif

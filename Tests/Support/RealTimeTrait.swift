@@ -1,4 +1,5 @@
 import Foundation
+import RoostPlatform
 import Synchronization
 package import Testing
 
@@ -30,6 +31,8 @@ package struct RealTimeTrait: SuiteTrait, TestTrait, TestScoping {
     testCase: Test.Case?,
     performing function: @concurrent @Sendable () async throws -> Void
   ) async throws {
+    // These tests open many sockets, and the soft limit can be as low as 256.
+    RoostPlatform.Process.raiseDescriptorLimit()
     await Self.poolDrained.value
     await Self.acquireSlot()
     defer { Self.releaseSlot() }

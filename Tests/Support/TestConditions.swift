@@ -74,6 +74,7 @@ package struct Capability: Sendable {
     isAvailable: (try? IOUring(signaling: try Signal())) != nil
   )
 
+  #if os(Linux)
   package static let mounting = Capability(
     "the privilege to mount file systems",
     isAvailable: succeedsInEmptyDirectory { path in
@@ -81,6 +82,7 @@ package struct Capability: Sendable {
       unsafe mount("tmpfs", path, "tmpfs", 0, nil) == 0 && umount2(path, Int32(MNT_DETACH)) == 0
     }
   )
+  #endif
 
   package static let immutableFiles = Capability(
     "the privilege to run chattr +i",

@@ -38,9 +38,14 @@ package final class TestProcess: Sendable {
     standardError: Stream = .nullDevice
   ) throws {
     var id = pid_t()
+    #if canImport(Darwin)
+    var attributes: posix_spawnattr_t?
+    var actions: posix_spawn_file_actions_t?
+    #else
     var attributes = posix_spawnattr_t()
     var actions = unsafe posix_spawn_file_actions_t()
-    // SAFETY: both structs are initialized before `posix_spawn` and destroyed after it. The strings
+    #endif
+    // SAFETY: both values are initialized before `posix_spawn` and destroyed after it. The strings
     // outlive the call.
     unsafe posix_spawnattr_init(&attributes)
     unsafe posix_spawn_file_actions_init(&actions)
@@ -57,10 +62,8 @@ package final class TestProcess: Sendable {
     unsafe sigaddset(&defaults, SIGPIPE)
     unsafe posix_spawnattr_setsigdefault(&attributes, &defaults)
     unsafe posix_spawnattr_setsigmask(&attributes, &blocked)
-    unsafe posix_spawnattr_setflags(
-      &attributes,
-      Int16(POSIX_SPAWN_SETSIGDEF | POSIX_SPAWN_SETSIGMASK)
-    )
+    let signalFlags = Int16(POSIX_SPAWN_SETSIGDEF | POSIX_SPAWN_SETSIGMASK)
+    unsafe posix_spawnattr_setflags(&attributes, signalFlags)
     for (target, stream) in zip(Int32(0)..., [input, output, standardError]) {
       let flags = target == 0 ? O_RDONLY : O_WRONLY | O_CREAT | O_APPEND
       switch stream {
@@ -145,7 +148,9 @@ package final class TestProcess: Sendable {
     }
     inputThread.start()
     var outputs: [[UInt8]] = [[], []]
-    var readers = [pipes[1].reader, pipes[2].reader].map { pollfd(fd: $0, events: 1, revents: 0) }
+    var readers = [pipes[1].reader, pipes[2].reader].map {
+      pollfd(fd: $0, events: Int16(POLLIN), revents: 0)
+    }
     var buffer = [UInt8](repeating: 0, count: 1 << 16)
     while readers.contains(where: { $0.fd >= 0 }) {
       // SAFETY: `poll` and `read` each receive an array and its exact length.

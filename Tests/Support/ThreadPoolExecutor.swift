@@ -3,13 +3,17 @@ import Synchronization
 
 /// A task executor whose jobs may block without starving the cooperative thread pool.
 ///
-/// Its threads run until the process exits.
+/// Its threads have stacks as large as a node's, and run until the process exits.
 package final class ThreadPoolExecutor: TaskExecutor {
   private let jobs = Mutex<[UnownedJob]>([])
   private let jobCount = DispatchSemaphore(value: 0)
 
   package init(threadCount: Int) {
-    for _ in 0..<threadCount { Thread.detachNewThread { self.runJobs() } }
+    for _ in 0..<threadCount {
+      let thread = Thread { self.runJobs() }
+      thread.stackSize = 8 << 20
+      thread.start()
+    }
   }
 
   package func enqueue(_ job: UnownedJob) {

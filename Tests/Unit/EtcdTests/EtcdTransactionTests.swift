@@ -95,7 +95,7 @@ import Testing
     }
   }
 
-  @Test mutating func nestedComparisonsSeeStateBeforeTransaction() throws {
+  @Test(.largeStack) mutating func nestedComparisonsSeeStateBeforeTransaction() throws {
     let isAbsent = field(1, field(3, text: "k"))
     var request = isAbsent + get(field(1, text: "k"))
     for _ in 2..<CommandLimits.nestingDepth { request = isAbsent + nested(request) }

@@ -91,6 +91,7 @@ import Testing
 
   @Test(
     .slow,
+    .largeStack,
     arguments: [
       ("('a'):find('[a')", "malformed pattern"), ("('a'):find('%')", "malformed pattern"),
       ("('a'):match('(a')", "unfinished capture"), ("('a'):match('a)')", "invalid pattern capture"),

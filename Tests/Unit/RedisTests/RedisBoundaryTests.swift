@@ -126,7 +126,7 @@ import Testing
     #expect(reply.contains("nonexistent global variable 'a'"))
   }
 
-  @Test func rejectsDeepRecursion() {
+  @Test(.largeStack) func rejectsDeepRecursion() {
     let repeated = Self.repeated
     let scripts =
       ["..a", "^1"].map { "return a" + repeated($0, 64_000 / $0.count) } + [

@@ -211,22 +211,25 @@ import Testing
     #expect(client.call("EVAL", script, "0", "only").hasPrefix(expectedReply))
   }
 
-  @Test(arguments: [
-    ("return 1 +", "user_script:1: "), ("if x then", "user_script:1: "),
-    ("x = 1", "global variable 'x'"), ("return x", "nonexistent global variable 'x'"),
-    ("return nil + 1", "arithmetic on a nil value"), ("return ({})()", "call a table value"),
-    ("break", "no loop to break"), (RedisSuspensionTests.endlessLoop, "time limit"),
-    ("local s = 'x'; while true do s = s .. s end", "work limit"),
-    ("local function f() return f() end; return f()", "nested too deeply"),
-    (String(repeating: "(", count: 5000), "nested too deeply"),
-    ("local t = {}; for i = 1, 20 do t = {t, t} end; return t", "work limit"),
-    ("local t = {}; t[1] = t; return t", "nested too deeply"),
-    ("return string.rep('x', 9e18)", "too large"),
-    ("return os.time()", "nonexistent global variable 'os'"),
-    ("return string.dump(type)", "string.dump is not supported"),
-    ("return redis.call('subscribe', 'x')", "not allowed from script"),
-    ("return redis.call('incr', 'text')", "not an integer or out of range script: "),
-  ])
+  @Test(
+    .largeStack,
+    arguments: [
+      ("return 1 +", "user_script:1: "), ("if x then", "user_script:1: "),
+      ("x = 1", "global variable 'x'"), ("return x", "nonexistent global variable 'x'"),
+      ("return nil + 1", "arithmetic on a nil value"), ("return ({})()", "call a table value"),
+      ("break", "no loop to break"), (RedisSuspensionTests.endlessLoop, "time limit"),
+      ("local s = 'x'; while true do s = s .. s end", "work limit"),
+      ("local function f() return f() end; return f()", "nested too deeply"),
+      (String(repeating: "(", count: 5000), "nested too deeply"),
+      ("local t = {}; for i = 1, 20 do t = {t, t} end; return t", "work limit"),
+      ("local t = {}; t[1] = t; return t", "nested too deeply"),
+      ("return string.rep('x', 9e18)", "too large"),
+      ("return os.time()", "nonexistent global variable 'os'"),
+      ("return string.dump(type)", "string.dump is not supported"),
+      ("return redis.call('subscribe', 'x')", "not allowed from script"),
+      ("return redis.call('incr', 'text')", "not an integer or out of range script: "),
+    ]
+  )
   func failedScriptReportsErrorAndRollsBack(script: String, reason: String) {
     var client = RedisTestClient()
     client.expectTranscript("SET text x -> +OK")
