@@ -77,8 +77,17 @@ load_cluster() {
   read -r size base_port cluster <"$state/cluster"
 }
 
+# Exits if --port or --tls, which apply to a new cluster, contradicts the loaded one.
+require_matching_options() {
+  [ -z "$port" ] || ((port == base_port)) ||
+    die "cluster '$name' already exists on port $base_port" "omit --port, or select another cluster with --name"
+  [ -z "$tls" ] || [ -d "$state/tls" ] ||
+    die "cluster '$name' already exists without TLS" "$program start --tls --name other"
+}
+
 require_cluster_files() {
   load_cluster || die "cluster '$name' not found" "$program start$(cluster_flags)"
+  require_matching_options
 }
 
 # Exits unless the cluster exists, and no other one has taken its name or its ports.
@@ -154,12 +163,12 @@ process_start_time() {
   printf '%s' "${20}"
 }
 
-# Prints the PID of node $1. Fails if the process that this script started no longer exists.
+# Prints the PID of node $1. Fails if the process that this script started has exited.
 pid_of() {
   local pid start
   [ -f "$state/n$1/pid" ] || return 1
   read -r pid start <"$state/n$1/pid" || return 1
-  [ "$(process_start_time "$pid")" = "$start" ] || return 1
+  [ "$(process_start_time "$pid")" = "$start" ] && ! has_exited "$pid" || return 1
   printf '%s' "$pid"
 }
 
@@ -195,6 +204,7 @@ launch() {
   fi
   : >"$state/n$n/faults"
   "$bin/kvd" --version >"$state/n$n/version" 2>&1
+  monitor_node "$n"
   (
     # The node outlives this script and its terminal, so ignore their signals and close inherited
     # file descriptors.
@@ -211,6 +221,42 @@ launch() {
   pid=$!
   printf '%s %s\n' "$pid" "$(process_start_time "$pid")" >"$state/n$n/pid"
   disown "$pid" 2>/dev/null
+}
+
+# Makes `wait_for` fail if node $1 exits from now on.
+monitor_node() {
+  : >>"$state/n$1/log"
+  log_offsets[$1]=$(wc -c <"$state/n$1/log")
+}
+
+# Prints what node $1 has logged since `monitor_node`.
+new_log_lines() { tail -c "+$((log_offsets[$1] + 1))" "$state/n$1/log"; }
+
+# Succeeds once node $1 has opened its data and its port. Another program could be using the port.
+has_started() { new_log_lines "$1" | grep -q ' listening on '; }
+
+# Exits with the reason if a monitored node has exited by itself.
+exit_if_node_failed() {
+  local n reason
+  for n in "${!log_offsets[@]}"; do
+    # Stopping or killing a node deletes this file.
+    [ -f "$state/n$n/pid" ] && ! pid_of "$n" >/dev/null || continue
+    # A node may repeat its error with another timestamp, and a backtrace may follow.
+    reason=$(new_log_lines "$n" | grep -aEv '^$|^[^ ]+Z (info|warning) ' | uniq -f 1 | head -n 5)
+    die "node $n exited: ${reason:-it logged no error, so it may have been killed}" "$program logs $n$(cluster_flags)"
+  done
+}
+
+# wait_for DESCRIPTION COMMAND...: waits until the command succeeds, unless a node fails.
+wait_for() {
+  local deadline=$((SECONDS + 120))
+  until "${@:2}"; do
+    exit_if_node_failed
+    ((SECONDS < deadline)) ||
+      die "timed out after 2 minutes waiting for $1" "$program status$(cluster_flags); $program logs$(cluster_flags)"
+    sleep 0.1
+  done
+  exit_if_node_failed
 }
 
 # Waits up to $2 tenths of a second for process $1 to exit.
@@ -317,7 +363,7 @@ start() {
       die "cluster '$name' already exists with $count nodes" "$program add$(cluster_flags), or $program clean$(cluster_flags), which deletes its data"
     fi
     for n in $(nodes); do pid_of "$n" >/dev/null && running=$((running + 1)); done
-    [ -n "$tls" ] && [ ! -d "$state/tls" ] && die "cluster '$name' already exists without TLS" "$program start --tls --name other"
+    require_matching_options
     ((running == count)) && printf 'cluster %s is already running\n' "'$name'"
     require_own_ports
     take_over_name
@@ -340,7 +386,7 @@ start() {
       launch "$n"
     fi
   done
-  wait_until_ready
+  wait_for "the cluster to start" is_ready
   honor_release_option
   printf 'Dashboard: %s\n' "$(dashboard_url)"
   print_summary
@@ -377,34 +423,13 @@ print_hints() {
 TXT
 }
 
-# Waits until the cluster has a leader and every running node responds.
-wait_until_ready() {
-  local attempts=300 n
-  while ! is_ready; do
-    for n in $(nodes); do
-      if ! pid_of "$n" >/dev/null; then
-        printf 'node %s exited; recent log output:\n' "$n" >&2
-        show_tail "$n" 5 >&2
-        ((attempts -= 40))
-        break
-      fi
-    done
-    ((attempts -= 2, attempts > 0)) || die "timed out after 30 s waiting for the cluster to start" "$program status$(cluster_flags); $program logs$(cluster_flags)"
-    sleep 0.1
-  done
-}
-
+# Succeeds if the cluster has a leader and every running node responds.
 is_ready() {
   local output id role pid
   output=$(kvctl status 2>/dev/null) || { exit_if_denied $?; return 1; }
   while IFS=$'\t' read -r id _ role _; do
     if [[ $role == unreachable || $role == unknown ]] && pid=$(pid_of "$id") && ! is_paused "$pid"; then return 1; fi
   done <<<"$output"
-}
-
-show_tail() {
-  [ -f "$state/n$1/log" ] || return 0
-  tail -n "$2" "$state/n$1/log" | sed 's/^/  /'
 }
 
 status() {
@@ -446,20 +471,14 @@ restart() {
   n=$(resolve_node "$1") || exit
   stop_node "$n"
   launch "$n"
-  sleep 0.2
-  if ! pid_of "$n" >/dev/null; then
-    show_tail "$n" 5 >&2
-    die "node $n exited during startup; see the log output above"
-  fi
+  wait_for "node $n to start" has_started "$n"
   printf 'node %s started\n' "$n"
 }
 
 logs() {
   require_cluster_files
-  local n selected_node='' follow='' argument line
-  for argument in "$@"; do
-    if [ "$argument" = -f ]; then follow=1; else check_node "$argument"; selected_node=$argument; fi
-  done
+  local n selected_node=$1 line
+  [ -z "$selected_node" ] || check_node "$selected_node"
   local files=()
   for n in $(nodes); do
     [ -n "$selected_node" ] && [ "$n" != "$selected_node" ] && continue
@@ -488,6 +507,7 @@ logs() {
 clean() {
   lock_cluster
   if load_cluster; then
+    require_matching_options
     local n
     for n in $(nodes); do stop_node "$n"; done
     is_name_taken || forget_cluster
@@ -505,7 +525,7 @@ clean() {
 add() {
   require_cluster
   lock_cluster
-  local n attempts=100
+  local n
   [ -z "$wants_release" ] || build
   kvctl status >/dev/null 2>&1 || exit_if_denied $?
   # Never reuse a node ID, because the removed node's votes could still be counted.
@@ -513,10 +533,7 @@ add() {
   port_in_use $((base_port + n - 1)) && die "port $((base_port + n - 1)) is already in use" "stop the process that is using it"
   printf '%s\n' "$n" >"$state/highest"
   launch "$n"
-  until port_in_use $((base_port + n - 1)); do
-    ((attempts-- > 0)) || die "node $n failed to start" "$program logs $n$(cluster_flags)"
-    sleep 0.1
-  done
+  wait_for "node $n to start" has_started "$n"
   "$bin/kvctl" member add "$(address "$n")" --endpoints "$(existing_endpoints)" "${tls_flags[@]}" -o table || exit
   save_cluster
   print_summary
@@ -530,7 +547,14 @@ remove() {
   [ -n "${1:-}" ] || die "remove requires a node ID" "$program remove N$(cluster_flags)" 2
   lock_cluster
   check_node "$1"
-  kvctl member remove "$1" --yes >/dev/null || exit
+  local errors code not_found=3
+  errors=$(kvctl member remove "$1" --yes 2>&1 >/dev/null)
+  code=$?
+  # After a failed `add`, the node isn't a member.
+  if ((code != not_found)); then
+    [ -z "$errors" ] || printf '%s\n' "$errors" >&2
+    ((code == 0)) || exit "$code"
+  fi
   stop_node "$1"
   rm -rf -- "$state/n$1"
   save_cluster
@@ -550,7 +574,8 @@ load_backup() {
   local n admin=()
   [ -d "$state/tls" ] && admin=(--tls-certificate "$state/tls/clients/admin.pem" --tls-key "$state/tls/clients/admin.key")
   for n in $(nodes); do launch "$n"; done
-  if ! kvctl init --restore "$backup" --timeout 30s "${admin[@]}"; then
+  if ! (for n in $(nodes); do wait_for "node $n to start" has_started "$n"; done) ||
+    ! kvctl init --restore "$backup" --timeout 30s "${admin[@]}"; then
     clean >/dev/null
     die "can't restore $backup; see the output above"
   fi
@@ -579,6 +604,7 @@ restart_in_turn() {
     [ "$n" = "$leader" ] && kvctl member lead >/dev/null 2>&1
     stop_node "$n"
     launch "$n"
+    wait_for "node $n to start" has_started "$n"
     wait_until_healthy
     printf 'node %s upgraded\n' "$n"
   done
@@ -587,20 +613,21 @@ restart_in_turn() {
   fi
 }
 
-# Waits until every node is reachable and caught up.
-wait_until_healthy() {
-  local attempts=600 output
-  until output=$(kvctl status -o json 2>/dev/null) || exit_if_denied $?
-    [[ $output == *'"available":true'* && $output != *'"code":"member'* ]]; do
-    ((attempts-- > 0)) || die "timed out after 60 s waiting for the cluster to become healthy" "$program status$(cluster_flags)"
-    sleep 0.1
-  done
+wait_until_healthy() { wait_for "the cluster to become healthy" is_healthy; }
+
+# Succeeds if every node is reachable and caught up.
+is_healthy() {
+  local output
+  output=$(kvctl status -o json 2>/dev/null) || exit_if_denied $?
+  [[ $output == *'"available":true'* && $output != *'"code":"member'* ]]
 }
 
 # --- Argument parsing ---
 
 default_name=${ROOST_CLUSTER:-main}
-name=$default_name cluster='' port='' wants_release='' duration=60s seed='' backup='' tls=''
+name=$default_name cluster='' port='' wants_release='' duration='' seed='' backup='' tls='' follow=''
+# The size of each monitored node's log at the time of `monitor_node`, by node ID.
+log_offsets=()
 lock_client_pids=()
 tls_flags=()
 args=()
@@ -617,19 +644,30 @@ while (($# > 0)); do
     --seed=*) seed=${1#*=} ;;
     --release) wants_release=1 ;;
     --tls) tls=1 ;;
-    -h | --help) args=(help) ;;
-    -f) args+=(-f) ;;
+    -h | --help) usage && exit ;;
+    -f) follow=1 ;;
     -*) die "unknown option $1" "$program help" 2 ;;
     *) args+=("$1") ;;
   esac
   shift
 done
+case ${args[0]:-} in
+  status | env | clean | heal | add | upgrade | demo | chaos) max_words=1 ;;
+  start | stop | restart | logs | kill | pause | resume | partition | remove | backup | restore) max_words=2 ;;
+  slow-disk) max_words=3 ;;
+  *) max_words=${#args[@]} ;;
+esac
+((${#args[@]} <= max_words)) || die "unexpected argument '${args[max_words]}' for ${args[0]}" "$program help" 2
+[ -z "$follow" ] || [ "${args[0]:-}" = logs ] || die "-f applies only to logs" "$program help" 2
+[ -z "$duration" ] || [ "${args[0]:-}" = chaos ] || die "--for applies only to chaos" "$program help" 2
+[ -z "$seed" ] || [ "${args[0]:-}" = chaos ] || die "--seed applies only to chaos" "$program help" 2
 case $name in '' | *[!a-zA-Z0-9_-]*) die "invalid cluster name '$name'" "use only letters, digits, -, and _" 2 ;; esac
 # kvctl uses these file names in the same directory.
 case $name in clusters | tokens) die "cluster name '$name' is reserved" "choose a different name" 2 ;; esac
 case $seed in *[!0-9]*) die "invalid seed '$seed': expected a number" "$program chaos --seed 7741" 2 ;; esac
 case $port in *[!0-9]*) die "invalid port '$port'" "use a number, such as --port 8001" 2 ;; esac
-[ -z "$port" ] || ((10#$port >= 1024 && 10#$port <= 65500)) || die "port $port is out of range" "use a port from 1024 to 65500" 2
+[ -z "$port" ] || port=$((10#$port))
+[ -z "$port" ] || ((port >= 1024 && port <= 65500)) || die "port $port is out of range" "use a port from 1024 to 65500" 2
 
 state=${ROOST_HOME:-$root/.roost}/$name
 select_build "${args[0]:-}"
@@ -644,7 +682,7 @@ case ${args[0]:-help} in
   pause) signal_node STOP "${args[1]:-}" pause paused ;;
   resume) signal_node CONT "${args[1]:-}" resume resumed ;;
   restart) restart "${args[1]:-}" ;;
-  logs) logs "${args[@]:1}" ;;
+  logs) logs "${args[1]:-}" ;;
   env)
     require_cluster
     printf 'export PATH=%q:"$PATH"\nexport ROOST_ENDPOINTS=%s ROOST_CLUSTER=%s\n' "$bin" "$(endpoints)" "$name"

@@ -2,16 +2,19 @@
 
 chaos() {
   require_linux_and_bash5
-  local end=${duration%s} fault n pid code count=0 line=''
+  local duration=${duration:-60s}
+  local end=${duration%s} fault n code count=0 ids
   case $end in *[!0-9]* | '') die "invalid duration '$duration'" "$program chaos --for 60s" 2 ;; esac
   [ -n "$seed" ] || seed=$RANDOM
   start_workload 1
-  end=$((SECONDS + end))
-  # Seed the generator so that the fault sequence is reproducible.
-  RANDOM=$seed
+  narrate "choosing faults with seed $seed"
+  end=$((SECONDS + 10#$end))
+  mapfile -t ids < <(nodes)
+  # The seed reproduces the faults only if no subshell draws a number, because bash reseeds those.
+  RANDOM=$((10#$seed))
   while ((SECONDS < end)); do
     fault=$((RANDOM % 4))
-    n=$(nodes | sed -n "$((RANDOM % $(nodes | wc -l) + 1))p")
+    n=${ids[RANDOM % ${#ids[@]}]}
     case $fault in
       0)
         signal_node KILL "$n" kill killed >/dev/null
@@ -32,6 +35,7 @@ chaos() {
     esac
     count=$((count + 1))
     sleep $((RANDOM % 3 + 2))
+    exit_if_node_failed
     heal >/dev/null
     pid_of "$n" >/dev/null || launch "$n"
     wait_until_healthy

@@ -58,5 +58,7 @@ heal() {
 restore_nodes() {
   local n
   heal >/dev/null
-  for n in $(nodes); do pid_of "$n" >/dev/null || launch "$n"; done
+  for n in $(nodes); do
+    if pid_of "$n" >/dev/null; then monitor_node "$n"; else launch "$n"; fi
+  done
 }

@@ -114,6 +114,17 @@ expect 1 "cluster 'e2e' not found" cluster status
 expect 2 "unknown command" cluster bogus
 expect 2 "invalid node count 99" cluster start 99
 expect_code 0 "Dashboard: http${tls:+s}://127.0.0.1:1740[123]"$'\n'"*puts kvctl on your PATH*" cluster start 3
+# A command with an extra argument must do nothing, so all nodes are still running afterward.
+for command in {start,stop,restart,kill,pause,resume,partition,remove,backup,restore,logs}' 1 2' \
+  {status,env,clean,heal,add,upgrade,demo,chaos}' 2' 'slow-disk 1 100 2' 'logs 1 -f 2'; do
+  expect 2 "unexpected argument '2'" cluster $command
+done
+for command in 'stop -f' 'demo --seed 1' 'pause 1 --for 5s'; do
+  expect 2 "applies only to" cluster $command
+done
+for command in start 'kill 1' clean; do
+  expect 1 "already exists on port $port" "$root/cluster.sh" $command --name e2e --port 17701
+done
 expect 0 "already running" cluster start
 expect 1 "exists with 3 nodes" cluster start 5
 eval "$(cluster env)"
@@ -195,6 +206,47 @@ expect 0 "data preserved" cluster stop
 expect 5 "no server responded" kvctl get greeting
 expect 0 "puts kvctl on your PATH" cluster start
 expect 0 "again" kvctl get greeting
+# A node that exits is reported once, with its reason, whether or not the others have a quorum.
+count_reports() {
+  local output status
+  output=$("$@" 2>&1)
+  status=$?
+  echo "$(grep -c 'is a copy' <<<"$output") reason, $(grep '^error:' <<<"$output")"
+  return $status
+}
+expect 0 "data preserved" cluster stop
+for node in 1 2 3; do
+  data=$ROOST_HOME/e2e/n$node/data
+  mv "$data" "$data.original" && cp -R "$data.original" "$data"
+  for command in start "restart $node" upgrade chaos; do
+    expect_code 1 "1 reason, error: node [1-$node] exited: * is a copy *" count_reports cluster $command
+    expect 0 "data preserved" cluster stop
+  done
+done
+for data in "$ROOST_HOME"/e2e/n[123]/data; do rm -r "$data" && mv "$data.original" "$data"; done
+expect 0 "puts kvctl on your PATH" cluster start
+# The reason of a crash precedes its backtrace, and a node that fails to join can be removed.
+mkdir "$ROOST_HOME/bin"
+ln -s "$(command -v kvctl)" "$ROOST_HOME/bin"
+with_fake_kvd() {
+  install /dev/stdin "$ROOST_HOME/bin/kvd" <<<$'#!/bin/sh\n'"$1"
+  ROOST_BIN_DIR=$ROOST_HOME/bin cluster "${@:2}"
+}
+expect 1 "node 6 exited: Fatal error" with_fake_kvd 'echo Fatal error; seq -f "frame %g" 50' add
+expect 0 "removed node 6" cluster remove 6
+# An upgrade ends at the first node that fails, before it stops another.
+expect_code 1 "error: node ? exited: Fatal error*" with_fake_kvd '[ $# = 1 ] || sleep 2; echo Fatal error' upgrade
+expect 1 "node 1 exited: it logged no error" with_fake_kvd 'sleep 1' restart 1
+# A seed repeats the faults and their nodes, but their number depends on the machine's speed.
+list_faults() (
+  set -o pipefail
+  sleep() { command sleep 0.05; }
+  export -f sleep
+  cluster chaos --for 5s --seed "$1" | sed -n 's/^[0-9:]*  \(.*ed node .*\)/\1/p'
+)
+first=$(list_faults 8) && second=$(list_faults 08) || fail "chaos failed"
+[[ -n $first && -n $second && ($first == "$second"* || $second == "$first"*) ]] ||
+  fail "one seed injected different faults:"$'\n'"$first"$'\n\n'"$second"
 # Regression test: import crashed, but only in release builds, which `swift test` doesn't cover.
 seq -f '{"key":"imported/%g","value":"v"}' 5000 >"$ROOST_HOME/import.jsonl"
 expect 0 "000 new, 0 changed" kvctl import "$ROOST_HOME/import.jsonl"
@@ -218,8 +270,8 @@ kvctl token create billing >"$ROOST_HOME/billing.token"
 ROOST_TOKEN_FILE=$ROOST_HOME/billing.token expect 0 "killed" cluster kill leader
 expect 0 "puts kvctl on your PATH" cluster start
 eventually cluster status
-expect 0 "Node 6 has joined as a voter." cluster add
-expect 0 "removed node 6" cluster remove 6
+expect 0 "Node 7 has joined as a voter." cluster add
+expect 0 "removed node 7" cluster remove 7
 # Without the token, cluster.sh reports a denial instead of an outage, and its hint restores access.
 rm "$ROOST_HOME/tokens/e2e"
 for command in status 'kill leader' start add; do expect 11 "permission denied: cluster" cluster $command; done
