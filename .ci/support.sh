@@ -80,6 +80,24 @@ unpack_package() {
     dpkg-deb --extract "$scratch/$1"_*.deb "$tools/$1"
 }
 
+# unpack_from_suite DIRECTORY SUITE ARCHITECTURE PACKAGE...: extracts packages of any Debian release
+# from this machine's mirror, without their dependencies.
+unpack_from_suite() (
+  local keyring=/usr/share/keyrings/debian-archive-keyring.gpg mirror package
+  update_package_lists || exit
+  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian')
+  [[ -n $mirror ]] || die "no Debian mirror found in apt's sources"
+  cd "$(mktemp -d -p "$scratch")" && mkdir -p lists/partial || exit
+  echo "deb [signed-by=$keyring] ${mirror%%$'\n'*} $2 main" >sources.list
+  local apt=(
+    apt-get -qq -o APT::Sandbox::User=root -o APT::Architecture="$3" -o APT::Architectures="$3"
+    -o Dir::Etc::SourceList="$PWD/sources.list" -o Dir::Etc::SourceParts=- -o Dir::Cache="$PWD"
+    -o Dir::State::Lists="$PWD/lists" -o Dir::State::Status=/dev/null
+  )
+  "${apt[@]}" update && "${apt[@]}" download "${@:4}" || exit
+  for package in *.deb; do dpkg-deb --extract "$package" "$1" && rm "$package" || exit; done
+)
+
 update_package_lists() {
   [[ -e $scratch/apt-updated ]] || apt_get update || return
   touch "$scratch/apt-updated"
@@ -121,7 +139,7 @@ run_test_command() {
   # Unlike a foreground `timeout`, `wait` can be interrupted with Ctrl-C.
   wait $! || status=$?
   if ((status != 0)); then
-    grep -aE -m 100 '✘|error:|Fatal|SUMMARY' "$log" || true
+    grep -aE -m 100 '✘|error: |Fatal|SUMMARY' "$log" || true
     echo "-- tests that started but did not finish:"
     awk '/ Test case / { next }
       / Test .* started\.$/ { running[$3] = 1 }

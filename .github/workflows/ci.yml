@@ -35,7 +35,10 @@ jobs:
       fail-fast: false
       matrix:
         # The stages in each job share a build.
-        stages: [lint docs examples, quick extended slow timed, readme interop cost sim]
+        stages:
+          - lint constants docs examples
+          - quick extended slow openssl ulimits timed
+          - readme interop cost sim
     steps:
       - uses: actions/checkout@v5
       - run: .ci/run ${{ matrix.stages }}
@@ -45,6 +48,17 @@ jobs:
           name: ${{ matrix.stages }}
           path: .build/ci
           include-hidden-files: true
+
+  arm64:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 45
+    container:
+      image: swift:6.3-bookworm
+      options: --init --security-opt seccomp=unconfined
+    steps:
+      - uses: actions/checkout@v5
+      - run: .ci/run constants quick extended readme
 
   # The README's commands with the next toolchain, which has a different build system.
   swift-6-4:
@@ -59,7 +73,7 @@ jobs:
       - run: ./cluster.sh start
       - run: swift test
 
-  # The tests need Linux, so this job checks only that a cluster survives the loss of its leader.
+  # macOS has only unit tests, so this job also checks that a cluster survives a failover.
   macos:
     if: github.event_name != 'schedule'
     runs-on: macos-26
@@ -76,6 +90,7 @@ jobs:
           ./cluster.sh kill leader
           until ./cluster.sh status; do sleep 1; done
           test "$(kvctl get greeting)" = hello
+      - run: swift test
       - if: failure()
         run: ./cluster.sh logs
 
@@ -97,6 +112,7 @@ jobs:
       options: --init --privileged --cgroupns=host --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
+      - run: git config --global --add safe.directory '*'
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

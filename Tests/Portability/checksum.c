@@ -1,4 +1,4 @@
-// Compares the hardware CRC-32C with its bitwise definition. See arm64.sh.
+// Compares the hardware CRC-32C with its bitwise definition. See arm64_checksums.sh.
 
 #include "RoostCChecksum.h"
 

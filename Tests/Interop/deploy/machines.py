@@ -228,6 +228,29 @@ class Container:
         assert self.is_running, f"{self.name} has exited:\n{Container.log(self)}"
         return run("nsenter", "--all", "--root", f"--target={self.init_pid()}", *command, **options)
 
+    def boot(self):
+        self.start("--boot")
+
+        def has_booted():
+            state = self.shell("systemctl is-system-running", check=False).stdout.strip()
+            return state in ("running", "degraded")
+
+        wait_until(f"{self.name} has booted", has_booted)
+
+    def shell(self, script, **options):
+        """Runs a script as root in its home directory, stopping at the first failure."""
+        return self.execute(
+            "env",
+            "--chdir=/root",
+            "bash",
+            "-euo",
+            "pipefail",
+            "-c",
+            script,
+            env={"PATH": PATH, "HOME": "/root"},
+            **options,
+        )
+
     def kill(self):
         """Kills all of the container's processes, like a power failure that spares the disk."""
         if self.is_running:
@@ -257,29 +280,6 @@ class Machine(Container):
         for service in disabled_services:
             self.path(f"/etc/systemd/system/{service}.service").symlink_to("/dev/null")
         self.boot()
-
-    def boot(self):
-        self.start("--boot")
-
-        def has_booted():
-            state = self.shell("systemctl is-system-running", check=False).stdout.strip()
-            return state in ("running", "degraded")
-
-        wait_until(f"{self.name} has booted", has_booted)
-
-    def shell(self, script, **options):
-        """Runs a script as root in its home directory, stopping at the first failure."""
-        return self.execute(
-            "env",
-            "--chdir=/root",
-            "bash",
-            "-euo",
-            "pipefail",
-            "-c",
-            script,
-            env={"PATH": PATH, "HOME": "/root"},
-            **options,
-        )
 
     def log(self):
         return self.shell("journalctl --unit roost --unit cron --lines 40", check=False).stdout

@@ -1,9 +1,11 @@
 #!/usr/bin/env python3
 """Runs the commands of the README and the introduction, and checks their output and cleanup.
 
+usage: readme.py [--debug-only]
+
 The pages run as they do for a new user, who has no release build: the script hides the link
 .build/release, so nothing else may use it meanwhile. It then moves a running cluster to the release
-build. Needs curl, etcdctl, redis-cli, and ports 7401 to 7403.
+build, unless --debug-only is given. Needs curl, etcdctl, redis-cli, and ports 7401 to 7403.
 """
 
 import contextlib
@@ -12,6 +14,7 @@ import re
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.request
@@ -203,13 +206,16 @@ def run_in_new_shell(*checks):
 
 
 def main():
+    if sys.argv[1:] not in ([], ["--debug-only"]):
+        sys.exit(__doc__)
+    upgrade = [] if sys.argv[1:] else [move_to_release_build]
     # The pages use fixed ports. Fail instead of writing to another cluster that listens there.
     for port in range(7401, 7404):
         socket.create_server(("127.0.0.1", port)).close()
     # Each page must work in a new shell, without anything that the other has set up.
     with hidden_release_build():
         run_in_new_shell(follow_introduction)
-        run_in_new_shell(follow_readme, move_to_release_build, interrupt_demo_on_degraded_cluster)
+        run_in_new_shell(follow_readme, *upgrade, interrupt_demo_on_degraded_cluster)
     print("README and introduction: passed")
 
 
