@@ -55,7 +55,7 @@ extension ClientMachine {
       while let id = calls.first(of: endpoints[index].pinned) {
         send(id, to: index, on: link, now: now, into: &effects)
       }
-      guard index == preferredIndex else { continue }
+      guard index == selector.preferred else { continue }
       while let id = calls.first(of: sendQueue) {
         send(id, to: index, on: link, now: now, into: &effects)
       }
@@ -269,13 +269,12 @@ extension ClientMachine {
     // Every member forwards writes to the same halted leader. Another endpoint wouldn't help.
     if failure.code == .halted, calls[id]?.isCommand == true { return }
     if failure.code == .notLeader, failure.detail != 0 {
-      prefer(NodeID(failure.detail))
+      let leader = endpoint(of: NodeID(failure.detail))
+      select(after: .didRedirectHere, at: leader, now: now, into: &effects)
     } else if [.notLeader, .noQuorum, .leadershipLost].contains(failure.code) {
-      // The next endpoint may be the leader that has failed, so retry here until it responds.
-      guard index == preferredIndex, candidateIndex == nil else { return }
-      probeCandidate(after: index, now: now, into: &effects)
+      select(after: .didMissLeader, at: index, now: now, into: &effects)
     } else {
-      rotateEndpoint(from: index, now: now)
+      select(after: .didRefuse, at: index, now: now, into: &effects)
     }
   }
 

@@ -73,7 +73,7 @@ extension ClientMachine {
       let reason = "protocol error: \(error)"
       failEndpoint(index, because: reason, now: now, into: &effects)
     }
-    if index == candidateIndex, endpoints[index].isOpen { preferredIndex = index }
+    if endpoints[index].isOpen { select(after: .didRespond, at: index, now: now, into: &effects) }
     advance(now: now, into: &effects)
   }
 
@@ -121,7 +121,7 @@ extension ClientMachine {
       // Unlike the handshake, the first probe takes a single round trip even with TLS.
       let elapsed = now.nanoseconds(since: endpoints[index].openedAt)
       endpoints[index].roundTripNanoseconds = min(endpoints[index].roundTripNanoseconds, elapsed)
-      handleProbeReply(body, from: index, into: &effects)
+      handleProbeReply(body, from: index, now: now, into: &effects)
     } else if correlationID & Self.watchCorrelationBit != 0 {
       let wireID = correlationID & ~Self.watchCorrelationBit
       try handleWatchResponse(wireID, body, from: index, now: now, into: &effects)
@@ -134,6 +134,7 @@ extension ClientMachine {
   private mutating func handleProbeReply(
     _ body: [UInt8],
     from index: Int,
+    now: Instant,
     into effects: inout ClientEffects
   ) {
     guard endpoints[index].listenerCount > 0, let status = try? NodeStatus(decodingAll: body) else {
@@ -143,7 +144,7 @@ extension ClientMachine {
     setInterruption(hasLeader ? nil : ErrorCode.noQuorum.message, at: index, into: &effects)
     guard !hasLeader, endpoints.count > 1 else { return }
     endpoints[index].failure = ErrorCode.noQuorum.message
-    if index == preferredIndex { preferredIndex = endpoints[index].successor }
+    select(after: .didRefuseWatches, at: index, now: now, into: &effects)
     failOverWatches(from: index, into: &effects)
     resendParked(for: index)
   }
@@ -207,9 +208,7 @@ extension ClientMachine {
     endpoints[index].resetConnection()
     endpoints[index].failureCount += 1
     endpoints[index].failure = reason
-    endpoints[index].retryAt = now.advanced(by: .milliseconds(100))
-    rotateEndpoint(from: index, now: now)
-    if index == candidateIndex { probeCandidate(after: index, now: now, into: &effects) }
+    select(after: .didFail, at: index, now: now, into: &effects)
     requeueSentCalls(from: index)
     resendParked(for: index)
     setInterruption(reason, at: index, into: &effects)
@@ -261,8 +260,7 @@ extension ClientMachine {
 
   /// Stops waiting for an endpoint that is either distant or dead, while its attempt continues.
   private mutating func passOver(_ index: Int, now: Instant, into effects: inout ClientEffects) {
-    rotateEndpoint(from: index, now: now)
-    if index == candidateIndex { probeCandidate(after: index, now: now, into: &effects) }
+    select(after: .didStall, at: index, now: now, into: &effects)
     if endpoints.contains(where: \.isOpen) { failUnreachableCalls(index, now: now, into: &effects) }
   }
 
@@ -274,15 +272,16 @@ extension ClientMachine {
 
   /// Returns whether the endpoint is the candidate, or calls or watches wait to be sent to it.
   func needsConnection(_ index: Int) -> Bool {
-    if !endpoints[index].pinned.isEmpty || index == candidateIndex { return true }
-    guard index == preferredIndex else { return false }
+    if !endpoints[index].pinned.isEmpty || index == selector.candidate { return true }
+    guard index == selector.preferred else { return false }
     return
       !(sendQueue.isEmpty && awaitingSequence.isEmpty && retryQueue.isEmpty && idleWatches.isEmpty)
   }
 
   mutating func connectIfNeeded(now: Instant, into effects: inout ClientEffects) {
     for index in endpoints.indices
-    where endpoints[index].link == nil && now >= endpoints[index].retryAt && needsConnection(index)
+    where endpoints[index].link == nil && now >= selector.retryTimes[index]
+      && needsConnection(index)
     {
       lastLinkID += 1
       let link = LinkID(lastLinkID)
@@ -290,37 +289,5 @@ extension ClientMachine {
       endpoints[index].state = .connecting(since: now)
       effects.connects.append((link, index))
     }
-  }
-
-  /// Prefers the next endpoint if the one at `index` is preferred, skipping those in backoff.
-  mutating func rotateEndpoint(from index: Int, now: Instant) {
-    if index == preferredIndex { preferredIndex = nextEndpoint(after: index, now: now) }
-  }
-
-  private func nextEndpoint(after index: Int, now: Instant) -> Int {
-    let order = sequence(first: endpoints[index].successor) { endpoints[$0].successor }
-    return order.prefix(endpoints.count).first { now >= endpoints[$0].retryAt }
-      ?? endpoints[index].successor
-  }
-
-  /// Makes the next endpoint the candidate and contacts it, unless it is the preferred one.
-  mutating func probeCandidate(after index: Int, now: Instant, into effects: inout ClientEffects) {
-    let next = nextEndpoint(after: index, now: now)
-    candidateIndex = next == preferredIndex ? nil : next
-    guard candidateIndex != nil, endpoints[next].isOpen else { return }
-    if !endpoints[next].isBusy { endpoints[next].lastReceivedAt = now }
-    endpoints[next].hasOverdueResponse = true
-    sendProbe(to: next, into: &effects)
-  }
-
-  /// Makes the given node's endpoint the preferred one.
-  ///
-  /// Only a handshake reveals an endpoint's node, so for an unknown node this selects the first
-  /// endpoint that hasn't been tried. If there is none, the current endpoint stays preferred.
-  mutating func prefer(_ node: NodeID) {
-    preferredIndex =
-      endpoints.firstIndex { $0.node == node }
-      ?? endpoints.firstIndex { $0.node == .zero && $0.failureCount == 0 }
-      ?? preferredIndex
   }
 }

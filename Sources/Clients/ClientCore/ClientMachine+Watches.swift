@@ -89,14 +89,14 @@ extension ClientMachine {
       watches[slot].state = .idle
       idleWatches.append(first.id)
     }
-    guard !idleWatches.isEmpty, endpoints[preferredIndex].isOpen,
-      let link = endpoints[preferredIndex].link
+    guard !idleWatches.isEmpty, endpoints[selector.preferred].isOpen,
+      let link = endpoints[selector.preferred].link
     else { return }
     let idleIDs = idleWatches
     idleWatches = []
     for id in idleIDs {
       guard let slot = watchIndex(of: id), watches[slot].state == .idle else { continue }
-      start(slot, at: preferredIndex, on: link, now: now, into: &effects)
+      start(slot, at: selector.preferred, on: link, now: now, into: &effects)
     }
   }
 
@@ -202,7 +202,7 @@ extension ClientMachine {
       watches[slot].setInterruption(failure.message, into: &effects)
       pausedWatches.append((now.advanced(by: .milliseconds(100)), id))
       endpoints[index].failure = failure.code.message
-      if index == preferredIndex { preferredIndex = endpoints[index].successor }
+      select(after: .didRefuseWatches, at: index, now: now, into: &effects)
     default:
       endWatch(slot)
       effects.notices.append(.watch(id, .refused(failure)))

@@ -41,9 +41,7 @@ package struct ClientMachine: Sendable {
   /// The leases' next renewals, including those of leases that have since been removed.
   var leaseRenewals = Heap<[LeaseRenewal]>()
   var isLeaseRenewalRejected = false
-  var preferredIndex: Int { didSet { candidateIndex = nil } }
-  /// The endpoint that becomes the preferred one as soon as its node responds.
-  var candidateIndex: Int?
+  var selector: NodeSelector
   /// The highest revision seen in any reply or watch event, used to keep reads monotonic.
   var newestRevision = Revision.zero
   var session = ClientSession.none
@@ -62,15 +60,7 @@ package struct ClientMachine: Sendable {
     self.settings = settings
     self.random = random
     self.endpoints = endpoints.map { Endpoint(address: $0) }
-    var order = Array(endpoints.indices)
-    if !settings.prefersFirstEndpoint {
-      // If all clients used one order, a rolling restart would collect them on one member.
-      for index in order.indices { order.swapAt(index, Int(self.random.below(UInt64(index + 1)))) }
-    }
-    preferredIndex = order[0]
-    for (position, index) in order.enumerated() {
-      self.endpoints[index].successor = order[(position + 1) % order.count]
-    }
+    selector = NodeSelector(count: endpoints.count, settings: settings, random: &self.random)
   }
 
   /// Sets the auth token and reauthenticates all open connections.
@@ -147,7 +137,7 @@ package struct ClientMachine: Sendable {
     watches = []
     heldGrants = HeldGrants()
     leases = [:]
-    candidateIndex = nil
+    selector.stopSearching()
     for id in calls.ids { finish(id, .closed, now: now, into: &effects) }
     for index in endpoints.indices {
       if let link = endpoints[index].link { effects.closes.append(link) }
@@ -172,7 +162,9 @@ package struct ClientMachine: Sendable {
       let endpoint = endpoints[index]
       deadline = min(deadline, endpoint.deadline(settings, canFailOver: endpoints.count > 1))
       // A disconnected endpoint's retry time matters only if there is something to send to it.
-      if endpoint.link == nil, needsConnection(index) { deadline = min(deadline, endpoint.retryAt) }
+      if endpoint.link == nil, needsConnection(index) {
+        deadline = min(deadline, selector.retryTimes[index])
+      }
     }
     return deadline
   }

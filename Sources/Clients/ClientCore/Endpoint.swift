@@ -20,8 +20,6 @@ package struct Endpoint: Sendable {
   package let address: String
   /// The node ID from the most recent handshake.
   package internal(set) var node = NodeID.zero
-  /// The index of the endpoint to try after this one.
-  var successor = 0
   var state = State.idle
   var link: LinkID?
   /// Unsent calls that must go to this endpoint.
@@ -60,7 +58,6 @@ package struct Endpoint: Sendable {
   private var extensionCount = 0
   var failureCount = 0
   var failure: String?
-  var retryAt = Instant(nanoseconds: 0)
 
   init(address: String) { self.address = address }
 
