@@ -26,6 +26,9 @@ def blocks(text, language):
     return re.findall(rf"^```{language}\n(.*?)^```", text, re.S | re.M)
 
 
+EXAMPLE, ASYNCIO_EXAMPLE = blocks((ROOT / "Sources/Clients/Python/README.md").read_text(), "python")
+
+
 class Host(contextlib.ExitStack):
     """A directory in which one language's examples run."""
 
@@ -115,11 +118,21 @@ def check_jobs(host, nodes, client):
 
 def check_readme(host, client):
     """Runs the package's example on hosts whose clocks are right, ahead, and behind."""
-    (example,) = blocks((ROOT / "Sources/Clients/Python/README.md").read_text(), "python")
     for count, seconds in enumerate((0, 600, -600), 1):
-        host.run(SKEW.format(seconds) + example)
+        host.run(SKEW.format(seconds) + EXAMPLE)
         assert int(client.get("config/edits").value) == count
     host.expect("output", "blue")
+
+
+def check_asyncio(host, client):
+    """Runs the asyncio example with a free lock, and then with one that stays busy."""
+    host.run(ASYNCIO_EXAMPLE.replace("timeout=5", "timeout=120"))
+    assert client.get("config/painted").value == b"again"
+    with client.lock("cron/paint", ttl=600):
+        # The process can't exit while one of its threads waits for the lock.
+        host.run(ASYNCIO_EXAMPLE)
+    host.expect("output", "timed out")
+    assert not client.get("services/painter")
 
 
 def run():
@@ -134,4 +147,5 @@ def run():
                 client.transaction(then=map(roost.Op.delete_prefix, ("cron/", "services/")))
                 if language == "python":
                     check_readme(host, client)
+                    check_asyncio(host, client)
     return "examples passed"

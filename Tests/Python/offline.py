@@ -231,6 +231,38 @@ def check_unreachable_lock_warns():
                 assert logger.warning.call_count == (error.code == "unreachable")
 
 
+def check_release_ends_acquire():
+    """Checks a release during a wait, during an outage, and just before a grant arrives."""
+
+    def attempt(index, request):
+        methods.append(request.method)
+        if request.method == "POST":
+            assert methods == ["POST"], "the request was repeated after the release"
+            background(lock.release).result(120)
+            if error:
+                raise error
+        return {"fence": "1"}
+
+    for error in (roost.Error("stillWaiting", ""), roost.Unavailable("unreachable", ""), None):
+        for options in ({}, {"timeout": 600}, {"blocking": False}):
+            methods, lock = [], scripted(attempt).lock("a", ttl=3600)
+            expect_error(roost.LockLost, lambda: lock.acquire(**options))
+            assert not lock.held and methods == (["POST"] if error else ["POST", "DELETE"])
+
+
+def check_release_before_acquire():
+    """Checks that a release stops a thread that is about to acquire, but not a later retry."""
+    replies = [roost.LockBusy("lockBusy", ""), {"fence": "1"}, {}]
+    client = scripted(mock.Mock(side_effect=replies))
+    (lock := client.lock("a", wait=0)).release()
+    expect_error(roost.LockLost, background(lock.acquire).result)
+    (lock := client.lock("a", ttl=3600)).release()
+    assert not lock.acquire(blocking=False)
+    background(lock.release).result(120)
+    with lock:
+        assert lock.held
+
+
 def check_hung_renewal():
     """Checks that the loss is signaled within the TTL, although a renewal never returns."""
     clock, resume = 0, threading.Event()

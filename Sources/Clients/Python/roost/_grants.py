@@ -10,7 +10,7 @@ import uuid
 from typing import Union
 
 from ._errors import ConditionFailed, Error, LeaseLost, LockBusy, LockLost, Unavailable
-from ._transport import STREAM_REPLY_TIME, Request, Response, Transport, logger, now
+from ._transport import STREAM_REPLY_TIME, Canceled, Request, Response, Transport, logger, now
 from ._values import JSON, Data, Duration, duration, to_seconds, url
 
 # The part of a TTL after which a grant counts as lost. The rest lets its holder stop, and covers
@@ -145,6 +145,10 @@ class Lock(Grant):
         self._fence: int | None = None
         # This stays locked after a grant, so that two threads can't share one acquisition.
         self._in_use = threading.Lock()
+        self._released = threading.Event()
+        self._was_requested = False
+        # The thread that called `release` before any call of `acquire`.
+        self._early_releaser: int | None = None
 
     @property
     def fence(self) -> int:
@@ -163,6 +167,8 @@ class Lock(Grant):
 
         `blocking=False` or a `timeout` replaces `wait`. The result is then False if the lock stays
         busy, and the call may be repeated. An outage still raises `Unavailable`.
+
+        Raises `LockLost` if another thread calls `release` first.
         """
         # In `threading`, -1 stands for no timeout.
         wait = None if timeout is None or timeout == -1 else to_seconds(timeout)
@@ -172,8 +178,16 @@ class Lock(Grant):
             wait = 0
         if not self._in_use.acquire(blocking=False):
             raise RuntimeError("a Lock can be used only once; call Client.lock again")
+        self._was_requested = True
+        # A caller that hands this call to a thread can give up before the thread gets here.
+        if self._early_releaser not in (None, threading.get_ident()):
+            self._released.set()
         try:
             self._acquire(now() + (self._wait if wait is None else wait))
+        except Canceled:
+            self._end()
+            message = f"lock {self.name!r} was released before it was acquired"
+            raise LockLost("lockLost", message) from None
         except Error as error:
             self._in_use.release()
             if wait is None or not isinstance(error, LockBusy):
@@ -182,7 +196,14 @@ class Lock(Grant):
         return True
 
     def release(self) -> None:
-        """Releases the lock, or lets it expire if the cluster is unavailable."""
+        """Releases the lock, or lets it expire if the cluster is unavailable.
+
+        This also ends another thread's `acquire`, whose request expires within the TTL.
+        """
+        if not self._was_requested:
+            self._early_releaser = threading.get_ident()
+        if self._in_use.locked():
+            self._released.set()
         self._end()
 
     def __enter__(self) -> Lock:
@@ -209,7 +230,7 @@ class Lock(Grant):
         request = Request("POST", url("locks", self.name, poll=True, **options))
         # A dead connection must be noticed before the request's session expires.
         reply_time = min(wait + request.reply_time, max(0.6 * self._ttl, 1), STREAM_REPLY_TIME)
-        request = request._replace(reply_time=reply_time)
+        request = request._replace(reply_time=reply_time, canceled=self._released)
         # All attempts share a key, and with it the place in the queue.
         request = request.with_key(str(uuid.uuid4()))
         deadline = now() + wait + _ANSWER_TIMEOUT
@@ -222,6 +243,9 @@ class Lock(Grant):
                     raise
         fence = int(response.body["fence"])
         self._start(url("locks", self.name, fence=fence), response.sent_at)
+        # `release` sets the event and then looks for a grant. With the opposite order here, at
+        # least one of the two threads ends the grant.
+        request.check_canceled()
         self._fence = fence
 
 

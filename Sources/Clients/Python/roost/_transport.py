@@ -16,6 +16,7 @@ import select
 import socket
 import ssl
 import sys
+import threading
 import time
 import uuid
 from collections.abc import Callable
@@ -60,6 +61,10 @@ def now() -> float:
 OnSilence = Callable[[float, float], None]
 
 
+class Canceled(Exception):
+    """The end of a request whose `canceled` event was set. It may still be applied."""
+
+
 class Request(NamedTuple):
     method: str
     path: str
@@ -74,6 +79,12 @@ class Request(NamedTuple):
     patience: float = MAX_PATIENCE
     # Whether the request changes nothing, although its method isn't GET.
     is_read_only: bool = False
+    # Ends the request before its next attempt or probe.
+    canceled: threading.Event | None = None
+
+    def check_canceled(self) -> None:
+        if self.canceled and self.canceled.is_set():
+            raise Canceled
 
     def with_key(self, key: str) -> Request:
         return self._replace(headers={**self.headers, "Idempotency-Key": key})
@@ -218,6 +229,7 @@ class Transport:
         failures = _Failures(request, len(self.addresses))
         index, delay = self.preferred, 0.02
         while True:
+            request.check_canceled()
             sent_at = now()
             try:
                 return Response(self.attempt(index, request), sent_at)
@@ -268,6 +280,7 @@ class Transport:
         """Returns a response whose reads wait for as long as the node is worth waiting for."""
 
         def on_silence(silence: float, patience: float) -> None:
+            request.check_canceled()
             # The reply may have arrived during the probes.
             problem = self._find_problem(index, request, silence, patience)
             if problem and not _is_readable(sock):
