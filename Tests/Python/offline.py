@@ -282,6 +282,26 @@ def check_hung_renewal():
         expect_error(roost.LockLost, lock.check)
 
 
+@without_probes
+def check_overlapping_renewals():
+    """Checks that the first attempt can succeed in a slow cluster, and the last past a bad node."""
+    for answered in (0, 3):
+        with socket.create_server(("127.0.0.1", 0)) as listener, contextlib.ExitStack() as stack:
+            lock = client_of(listener).lock("a", ttl=1)
+            renewal = background(lock._renew, 120)
+            connections = [stack.enter_context(listener.accept()[0]) for _ in range(4)]
+            assert all(connection.recv(4096).startswith(b"PUT") for connection in connections)
+            received_at = roost._transport.now()
+            connections[answered].sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+            assert renewal.result(120) <= received_at, "the TTL must count from the request"
+
+
+def check_renewal_without_threads():
+    lock = scripted(mock.Mock(return_value={})).lock("a")
+    with mock.patch("threading.Thread.start", side_effect=RuntimeError):
+        assert lock._renew(120)
+
+
 def check_resolver():
     """Checks that the last result outlasts a failed or hung lookup, but not a changed address."""
     answers = queue.Queue()

@@ -10,6 +10,7 @@ import uuid
 from typing import Union
 
 from ._errors import ConditionFailed, Error, LeaseLost, LockBusy, LockLost, Unavailable
+from ._renewals import renew
 from ._transport import STREAM_REPLY_TIME, Canceled, Request, Response, Transport, logger, now
 from ._values import JSON, Data, Duration, duration, to_seconds, url
 
@@ -79,7 +80,7 @@ class Grant:
             raise
 
     def _renew(self, timeout: float) -> float:
-        return _renew(self._transport, self._path, self._ttl, timeout).sent_at
+        return renew(self._transport, self._path, self._ttl, timeout).sent_at
 
     def _extend(self, sent_at: float) -> None:
         # The cluster restarted the TTL after the request was sent.
@@ -329,7 +330,7 @@ class Registration:
 
     def _refresh(self) -> None:
         try:
-            _renew(self._transport, url("leases", self._lease), self._ttl, self._ttl)
+            renew(self._transport, url("leases", self._lease), self._ttl, self._ttl)
         except LeaseLost:
             self._lease = _grant_lease(self._transport, self._ttl).body["lease"]
         # `close` sets the event and then reads the lease. With the opposite order here, the key is
@@ -350,11 +351,6 @@ def _grant_lease(transport: Transport, ttl: float) -> Response:
     # Without an idempotency key, each attempt gets a new lease with its full TTL. The others have
     # no keys, and expire.
     return transport.request(Request("POST", url("leases", ttl=duration(ttl))))
-
-
-def _renew(transport: Transport, path: str, ttl: float, timeout: float) -> Response:
-    request = Request("PUT", path)
-    return transport.request(request._replace(reply_time=min(request.reply_time, ttl / 6)), timeout)
 
 
 def fence_fields(lock: Fence) -> JSON:

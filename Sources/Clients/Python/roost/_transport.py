@@ -40,7 +40,7 @@ _MIN_PATIENCE, MAX_PATIENCE = 0.25, 3
 # The time between the probes of a node whose reply is late.
 _PROBE_INTERVAL = 0.7
 # A node answers every request within this time, if only with an error.
-_MAX_REPLY_TIME = 12
+MAX_REPLY_TIME = 12
 # The size above which a request may take a while to arrive.
 _CHUNK_SIZE = 64 << 10
 # The time for which the cluster recognizes a retry.
@@ -241,7 +241,7 @@ class Transport:
             if now() - sent_at >= request.patience:
                 request = request._replace(patience=min(2 * request.patience, MAX_PATIENCE))
             if now() - sent_at >= request.reply_time:
-                request = request._replace(reply_time=min(2 * request.reply_time, _MAX_REPLY_TIME))
+                request = request._replace(reply_time=min(2 * request.reply_time, MAX_REPLY_TIME))
             # A lock can wait indefinitely, which would hide a wrong address.
             if timeout > self.timeout and failures.count == 10:
                 logger.warning("waiting for the cluster: %s", reason.args[1])
@@ -373,7 +373,7 @@ class Transport:
             return ConnectionError("the node isn't ready")
         else:
             # A node without a leader will give the reason, and say whether a write had no effect.
-            is_overdue = silence >= _MAX_REPLY_TIME or not passes(index, "/livez")
+            is_overdue = silence >= MAX_REPLY_TIME or not passes(index, "/livez")
         return socket.timeout("timed out") if is_overdue else None
 
     def _others(self, index: int) -> list[int]:
