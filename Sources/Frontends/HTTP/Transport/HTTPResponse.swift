@@ -59,14 +59,20 @@ package struct HTTPResponse: Equatable, Sendable {
 
   /// Appends the head of a response whose body ends when the connection closes.
   func encodeStream(into output: inout [UInt8]) {
-    encodeHead(into: &output, isPersistent: false)
+    encodeStreamHead(into: &output, isPersistent: false)
     output += "\r\n".utf8
   }
 
   /// Appends the head of a chunked response.
   func encodeChunked(into output: inout [UInt8], isPersistent: Bool) {
-    encodeHead(into: &output, isPersistent: isPersistent)
+    encodeStreamHead(into: &output, isPersistent: isPersistent)
     output += "Transfer-Encoding: chunked\r\n\r\n".utf8
+  }
+
+  private func encodeStreamHead(into output: inout [UInt8], isPersistent: Bool) {
+    encodeHead(into: &output, isPersistent: isPersistent)
+    // By default, nginx holds a response back until it fills a buffer.
+    output += "X-Accel-Buffering: no\r\n".utf8
   }
 
   private func encodeHead(into output: inout [UInt8], isPersistent: Bool) {
