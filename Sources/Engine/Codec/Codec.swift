@@ -27,6 +27,8 @@ package struct NodeInfo: Equatable, Sendable {
   /// This can exceed ``revision``, because a write completes as soon as the leader applies it.
   package var reportedRevision = Revision.zero
   package var service = ServiceState.serving
+  /// The nanoseconds since the node was last both current and able to serve.
+  package var lag: UInt64 = 0
   /// The leader's ID, or zero if this node doesn't know of one.
   package var leader = NodeID.zero
   /// Whether clients have to use TLS.

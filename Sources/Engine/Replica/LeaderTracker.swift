@@ -3,17 +3,16 @@ import RoostRaft
 
 /// Tracks leadership changes, contact with the leader, and how stale the local state may be.
 ///
-/// A commit index normally counts from the time at which its message is read. After a pause or a
-/// network outage, however, the messages may have been queued for that long, here or at the leader.
-/// They are then ignored until a read index request completes, because its reply can't be older
-/// than the request.
+/// A commit index counts from the time at which its message was sent, which is long before it is
+/// read after a pause or on a saturated link. The heartbeats' rounds are timestamps, which show how
+/// far apart they were sent. Messages can also seem late because the clocks drift or the leader is
+/// new. A read index request tells these apart, because its reply can't be older than the request.
 struct LeaderTracker: Sendable {
-  private enum Backlog: Equatable {
-    case none
-    case suspected
-    case probing(ReadID, since: Instant)
-  }
+  /// The part of a read index request's duration that is put down to distance.
+  private static let roundTripAllowance = Duration.milliseconds(500)
 
+  /// The nanoseconds after a heartbeat for which later messages count as being on time.
+  private let maxGap: UInt64
   /// The last time this node heard from a leader or was one.
   private(set) var lastContact: Instant
   /// The last time this node received a complete message from a leader.
@@ -22,9 +21,14 @@ struct LeaderTracker: Sendable {
   private(set) var leaderCommit = LogIndex.zero
   private var freshness = Freshness()
   private var lastReport = LeaderReport()
-  private var backlog = Backlog.none
+  private var lastRound: (term: Term, number: UInt64) = (.zero, 0)
+  /// The estimated local time at which the leader began `lastRound`.
+  private var lastRoundTime: Instant
+  private var probe: (id: ReadID, start: Instant)?
 
-  init(now: Instant) {
+  init(heartbeatInterval: Duration, now: Instant) {
+    maxGap = 2 * heartbeatInterval.wholeNanoseconds
+    lastRoundTime = now
     lastContact = now
     lastMessageTime = now
   }
@@ -36,37 +40,50 @@ struct LeaderTracker: Sendable {
   }
 
   /// Records that this node is the leader.
-  mutating func didLead(now: Instant) {
-    lastContact = now
-    // A deposed leader can't tell how long its successor's messages have been queued.
-    backlog = .suspected
+  mutating func didLead(now: Instant) { lastContact = now }
+
+  /// Records the round of a heartbeat, before ``didReceive(commit:applied:now:)``.
+  mutating func didReceive(round: UInt64, in term: Term, now: Instant) {
+    if term == lastRound.term {
+      guard round > lastRound.number else { return }
+      lastRoundTime = min(now, lastRoundTime.advanced(byNanoseconds: round - lastRound.number))
+    }
+    lastRound = (term, round)
   }
 
-  /// Records a message from the leader, and suspects a backlog if it ends a gap over `maxGap`.
-  mutating func didReceive(commit: LogIndex?, applied: LogIndex, maxGap: Duration, now: Instant) {
-    if now > lastMessageTime.advanced(by: maxGap) { backlog = .suspected }
+  /// Records a message from the leader.
+  mutating func didReceive(commit: LogIndex?, applied: LogIndex, now: Instant) {
     leaderCommit = max(leaderCommit, commit ?? .zero)
     lastContact = now
     lastMessageTime = now
-    if let commit, backlog == .none { recordCommit(commit, at: now, applied: applied) }
+    if let commit { recordCommit(commit, at: min(now, latestSendTime), applied: applied) }
   }
 
   mutating func didReceivePart(now: Instant) { lastContact = now }
 
-  /// Whether the caller should request a read index and call ``didStartProbe(_:now:)``.
-  var needsProbe: Bool { backlog == .suspected }
+  /// The time by which the leader would have sent another heartbeat.
+  private var latestSendTime: Instant { lastRoundTime.advanced(byNanoseconds: maxGap) }
 
-  mutating func didStartProbe(_ id: ReadID, now: Instant) { backlog = .probing(id, since: now) }
+  /// Whether the caller should request a read index and call ``didStartProbe(_:now:)``.
+  var needsProbe: Bool { probe == nil && lastMessageTime > latestSendTime }
+
+  mutating func didStartProbe(_ id: ReadID, now: Instant) { probe = (id, now) }
 
   /// Handles the results of read index requests, which may include the probe.
-  mutating func didFinishReads(ready: [ReadyRead], failed: [ReadID], applied: LogIndex) {
-    guard case .probing(let id, let start) = backlog else { return }
+  mutating func didFinishReads(
+    ready: [ReadyRead],
+    failed: [ReadID],
+    applied: LogIndex,
+    now: Instant
+  ) {
+    guard let (id, start) = probe else { return }
     if let read = ready.first(where: { $0.id == id }) {
-      backlog = .none
+      probe = nil
+      lastRoundTime = max(lastRoundTime, min(now, start.advanced(by: Self.roundTripAllowance)))
       // A later index may belong to a new leader's no-op entry, which might never commit.
       if read.index <= applied { recordCommit(read.index, at: start, applied: applied) }
     } else if failed.contains(id) {
-      backlog = .suspected
+      probe = nil
     }
   }
 

@@ -141,7 +141,7 @@ package struct Replica: Sendable {
     watches = WatchTable(state: state)
     snapshotScheduler = SnapshotScheduler(threshold: snapshotByteCount)
     applier = EntryApplier(applied: initialState.metadata.index)
-    leaderTracker = LeaderTracker(now: now)
+    leaderTracker = LeaderTracker(heartbeatInterval: settings.heartbeatInterval, now: now)
     serviceMonitor = ServiceMonitor(heartbeatInterval: settings.heartbeatInterval, now: now)
     let entry = initialState.entries.last {
       $0.kind == .membership && $0.index > initialState.metadata.index
@@ -244,12 +244,12 @@ package struct Replica: Sendable {
       handle(check, from: member, now: now)
     }
     guard member == consensus.leader else { return recordOwnCommit(now: now) }
-    leaderTracker.didReceive(
-      commit: message.term == consensus.term ? message.leaderCommit : nil,
-      applied: applied,
-      maxGap: consensus.settings.heartbeatInterval * 2,
-      now: now
-    )
+    let isCurrentTerm = message.term == consensus.term
+    if isCurrentTerm, case .heartbeat(let heartbeat) = message.body {
+      leaderTracker.didReceive(round: heartbeat.round, in: message.term, now: now)
+    }
+    let commit = isCurrentTerm ? message.leaderCommit : nil
+    leaderTracker.didReceive(commit: commit, applied: applied, now: now)
   }
 
   /// Returns whether a message only advances the log or a read, which needs no maintenance.
@@ -452,7 +452,8 @@ package struct Replica: Sendable {
     leaderTracker.didFinishReads(
       ready: raftEffects.readsReady,
       failed: raftEffects.readsFailed,
-      applied: applied
+      applied: applied,
+      now: now
     )
     if !raftEffects.readsFailed.isEmpty { reads.didFail(raftEffects.readsFailed) }
     reads.didConfirm(raftEffects.readsReady)

@@ -112,6 +112,27 @@ extension Replica {
     }
   }
 
+  /// Returns the error for a native client's write, if this node is unavailable.
+  ///
+  /// A stuck node could forward it, but its clients would then keep locks that they can't use.
+  package func serviceError(forWrite header: RequestHeader) -> ErrorCode? {
+    #if INJECTED_BUGS
+    if injectedBug == .stuckNodeForwardsWrites { return nil }
+    #endif
+    guard let serviceError, header.kind?.givesUpLocks != true else { return nil }
+    return rejection ?? serviceError
+  }
+
+  /// Returns the nanoseconds since this node was last both current and able to serve.
+  package func lag(now: Instant) -> UInt64 {
+    let staleness = leaderTracker.staleness(now: now)
+    switch serviceMonitor.state {
+    case .serving: return staleness
+    case .leaderless(let since), .unavailable(_, let since, _):
+      return max(staleness, now.nanoseconds(since: since))
+    }
+  }
+
   /// Counts part of a snapshot or a large entry as progress, unless storing it is likely to fail.
   package mutating func didReceiveData(now: Instant) {
     guard disk.level > .exhausted, !wasLastSnapshotRejected, isStorageWorking(now: now) else {

@@ -66,6 +66,10 @@ extension Server {
     }
     if let header {
       if let failure = peerTLSError(for: header, body) { return effects.reply(failure, to: ticket) }
+      // Each frontend refuses writes in its own way, and still cleans up after its connections.
+      if !request.isTranslated, let code = replica.serviceError(forWrite: header) {
+        return effects.reply(Failure(code), to: ticket)
+      }
       if header.isSmallRenewal { connections[id].activity.sendsRenewals = true }
       var ticket = ticket
       if request.isDelegated { ticket.credential = ticket.credential.delegated }
@@ -335,7 +339,7 @@ extension ClientTicket {
 }
 
 extension CodecRequest {
-  /// Whether a native client is only checking that the node is alive and has a leader.
+  /// Whether a native client is only checking that the node is alive and current.
   var isLivenessProbe: Bool { kind == .status && correlationID == 0 && !isTranslated }
 
   /// The permission to request a status, of which a codec that delegates reveals only a part.

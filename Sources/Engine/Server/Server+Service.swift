@@ -8,6 +8,7 @@ extension Server {
   /// Publishes the state for this turn, and logs when the node gets stuck or stops being so.
   mutating func updateServiceState() {
     context.node.service = replica.updateServiceState(now: now)
+    context.node.lag = replica.lag(now: now)
     switch context.node.service {
     case .unavailable(.replicaTooStale, _, _) where !hasLoggedStall:
       hasLoggedStall = true
@@ -41,20 +42,13 @@ extension Server {
   }
 
   /// The reply to a liveness probe, which has only the information that needs no permission.
-  ///
-  /// A native client moves its watches and lock waits once the reported time exceeds its timeout.
   var probeReply: [UInt8] {
-    let outage: UInt64 =
-      switch context.node.service {
-      case .serving: 0
-      case .leaderless(let since), .unavailable(_, let since, _): now.nanoseconds(since: since)
-      }
     var status = NodeStatus()
     status.node = settings.id
     status.cluster = settings.cluster
-    status.leader = replica.leader
+    status.leader = context.node.service == .serving ? replica.leader : .zero
     status.clusterTime = context.clusterTime
-    status.nanosecondsSinceContact = max(outage, replica.nanosecondsSinceLeaderContact(now: now))
+    status.nanosecondsSinceContact = context.node.lag
     return status.encoded()
   }
 }

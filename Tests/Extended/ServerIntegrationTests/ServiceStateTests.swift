@@ -24,7 +24,9 @@ import Testing
   private static let calls = """
                                healthy cutOff leader halted stuck  diverged removed empty
     native read:               ok      error  error  error  error  error    error   error
-    native write:              ok      error  error  error  ok     error    error   error
+    native write:              ok      error  error  error  error  error    error   error
+    native renewal:            ok      error  error  error  error  error    error   error
+    native release:            ok      error  error  error  ok     error    error   error
     native local read:         ok      ok     ok     ok     ok     error    error   error
     native status:             ok      ok     ok     ok     ok     ok       ok      ok
     native probe:              ok      error  error  error  error  error    error   error
@@ -198,6 +200,10 @@ import Testing
     switch name {
     case "native read": return hello + .gets("k")
     case "native write": return hello + .frame(.request, 1, network.request(.put("k")).encoded())
+    case "native renewal":
+      return hello + .frame(.request, 1, network.request(.renewLeases([7])).encoded())
+    case "native release":
+      return hello + .frame(.request, 1, network.request(.forceRelease([1])).encoded())
     case "native local read": return hello + .gets("k", level: .serializable)
     case "native status": return hello + .frame(.status, 1, [])
     case "native probe": return hello + .frame(.status, 0, [])
@@ -247,6 +253,7 @@ import Testing
     if name == "native status" {
       return (try? NodeStatus(decodingAll: body)) == nil ? "error" : "ok"
     }
+    if (try? Failure(decodingAll: body))?.code == .lockNotHeld { return "ok" }
     guard name == "native probe" else { return body.starts(with: [0, 0]) ? "ok" : "error" }
     // A native client leaves once the reported time exceeds 3 s.
     return try NodeStatus(decodingAll: body).nanosecondsSinceContact < 3_000_000_000

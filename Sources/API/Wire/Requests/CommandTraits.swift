@@ -72,3 +72,10 @@ extension CommandKind {
     }
   }
 }
+
+extension CommandKind {
+  /// Whether the command does nothing but end a session, a grant, or a wait for a lock.
+  package var givesUpLocks: Bool {
+    [.release, .releaseGrant, .forceRelease, .cancelAcquire, .closeSession].contains(self)
+  }
+}

@@ -36,6 +36,8 @@ package enum ReplicaBug: String, CaseIterable, Sendable {
   case livenessWaitsForEntries
   /// Keeps serving on a follower that makes no progress behind its leader.
   case stuckNodeKeepsClients
+  /// Forwards native writes from such a follower, so that its clients keep their locks.
+  case stuckNodeForwardsWrites
   /// Makes the replica's server leave unsent responses out of their connections' charges.
   case responsesUncharged
 }

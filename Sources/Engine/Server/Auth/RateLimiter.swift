@@ -70,8 +70,10 @@ extension Server {
     _ body: borrowing Span<UInt8>,
     _ client: ClientTicket
   ) -> Bool {
-    // Clients don't retry a cancellation, so a rejected one would leave its watch running.
-    guard request.kind != .cancelWatch, let limits = replica.state.rateLimits(of: client.credential)
+    // Clients don't retry a cancellation, so a rejected one would leave its watch running. A
+    // rejected probe would hide from a busy client that its node is behind.
+    guard request.kind != .cancelWatch, !request.isLivenessProbe,
+      let limits = replica.state.rateLimits(of: client.credential)
     else { return false }
     let cost = (requests: request.combinedCount, bytes: body.count)
     var limiter = rateLimiters[limits] ?? RateLimiter()
