@@ -5,8 +5,8 @@ package import RoostPlatform
 public struct ClientConfiguration: Sendable {
   /// The addresses of cluster members, such as `127.0.0.1:7401` or `kv.example.org:7401`.
   ///
-  /// List several members so that the client can fail over. A hostname is resolved on first use and
-  /// again after all of its addresses have failed. It may resolve to several members.
+  /// So that the client can fail over, list several members, a name that resolves to several, or a
+  /// TCP load balancer. A name is resolved again for each new connection.
   public var endpoints: [String]
   /// Whether to start with the first endpoint, such as the nearest member.
   ///

@@ -55,6 +55,7 @@ public final class ClusterClient: Sendable {
     var settings = ClientSettings()
     settings.failsFast = configuration.failsFast
     settings.prefersFirstEndpoint = configuration.prefersFirstEndpoint
+    settings.opensSpareConnections = inProcessNodes == nil
     settings.requestWindow = configuration.requestWindow
     settings.label = Array(configuration.label.utf8.prefix(CommandLimits.labelByteCount))
     if let lifetime = configuration.sessionLifetime {

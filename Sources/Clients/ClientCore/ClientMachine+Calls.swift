@@ -30,7 +30,11 @@ extension ClientMachine {
     case .pinned(let index): calls.remove(id, from: &endpoints[index].pinned)
     case .sent(let index):
       calls.remove(id, from: &endpoints[index].inFlight)
-      if calls[id]?.pinnedEndpoint != nil { endpoints[index].inFlightCounts.pinned -= 1 }
+      if calls[id]?.pinnedEndpoint == nil {
+        endpoints[index].inFlightCounts.movable -= 1
+      } else {
+        endpoints[index].inFlightCounts.pinned -= 1
+      }
       if calls[id]?.isLarge == true { endpoints[index].inFlightCounts.large -= 1 }
     }
     calls[id]?.location = location
@@ -50,8 +54,8 @@ extension ClientMachine {
   // MARK: Sending
 
   mutating func sendQueuedCalls(now: Instant, into effects: inout ClientEffects) {
-    for index in endpoints.indices {
-      guard endpoints[index].isOpen, let link = endpoints[index].link else { continue }
+    for index in listedIndices {
+      guard let link = usableLink(of: index) else { continue }
       while let id = calls.first(of: endpoints[index].pinned) {
         send(id, to: index, on: link, now: now, into: &effects)
       }
@@ -87,6 +91,12 @@ extension ClientMachine {
       calls[id]?.identity = identity
     }
     guard let call = calls[id] else { return }
+    // Any other call would fail or wait on a node that isn't current.
+    if case .query(.serializable, _) = call.kind,
+      now.nanoseconds(since: endpoints[index].lastProbeAt) >= settings.probeInterval
+    {
+      sendProbe(to: index, now: now, into: &effects)
+    }
     var byteCount = 0
     effects.send(on: link) { bytes in
       let start = bytes.beginFrame(call.frameKind, correlationID: id.rawValue)
@@ -103,7 +113,11 @@ extension ClientMachine {
       frame.appendFrame(.request, correlationID: 0) { renewal.encode(into: &$0) }
       bytes.insert(contentsOf: frame, at: start)
     }
-    if call.pinnedEndpoint != nil { endpoints[index].inFlightCounts.pinned += 1 }
+    if call.pinnedEndpoint == nil {
+      endpoints[index].inFlightCounts.movable += 1
+    } else {
+      endpoints[index].inFlightCounts.pinned += 1
+    }
     if byteCount > PendingCall.largeByteCount {
       calls[id]?.isLarge = true
       endpoints[index].inFlightCounts.large += 1
@@ -272,9 +286,9 @@ extension ClientMachine {
       let leader = endpoint(of: NodeID(failure.detail))
       select(after: .didRedirectHere, at: leader, now: now, into: &effects)
     } else if [.notLeader, .noQuorum, .leadershipLost].contains(failure.code) {
-      select(after: .didMissLeader, at: index, now: now, into: &effects)
+      select(afterRejection: .didMissLeader, at: index, now: now, into: &effects)
     } else {
-      select(after: .didRefuse, at: index, now: now, into: &effects)
+      select(afterRejection: .didRefuse, at: index, now: now, into: &effects)
     }
   }
 

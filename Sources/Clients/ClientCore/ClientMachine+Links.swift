@@ -73,7 +73,9 @@ extension ClientMachine {
       let reason = "protocol error: \(error)"
       failEndpoint(index, because: reason, now: now, into: &effects)
     }
-    if endpoints[index].isOpen { select(after: .didRespond, at: index, now: now, into: &effects) }
+    if endpoints[index].isOpen, selector.isCandidate(index) || index == selector.spareIndex {
+      endpoints[index].hasOverdueResponse = true
+    }
     advance(now: now, into: &effects)
   }
 
@@ -130,25 +132,6 @@ extension ClientMachine {
     }
   }
 
-  /// Fails over watches and queued acquires if the node has been without a leader for too long.
-  private mutating func handleProbeReply(
-    _ body: [UInt8],
-    from index: Int,
-    now: Instant,
-    into effects: inout ClientEffects
-  ) {
-    guard endpoints[index].listenerCount > 0, let status = try? NodeStatus(decodingAll: body) else {
-      return
-    }
-    let hasLeader = status.nanosecondsSinceContact <= settings.quorumTimeout.wholeNanoseconds
-    setInterruption(hasLeader ? nil : ErrorCode.noQuorum.message, at: index, into: &effects)
-    guard !hasLeader, endpoints.count > 1 else { return }
-    endpoints[index].failure = ErrorCode.noQuorum.message
-    select(after: .didRefuseWatches, at: index, now: now, into: &effects)
-    failOverWatches(from: index, into: &effects)
-    resendParked(for: index)
-  }
-
   private mutating func handleEvent(
     _ event: Event,
     of session: UInt64,
@@ -189,7 +172,7 @@ extension ClientMachine {
     endpoints[index].clusterTime = reply.clusterTime
     endpoints[index].openedAt = now
     // After one probe, the node keeps responding even if later ones are stuck behind requests.
-    sendProbe(to: index, into: &effects)
+    sendProbe(to: index, now: now, into: &effects)
     if let link = endpoints[index].link { sendToken(on: link, into: &effects) }
   }
 
@@ -200,20 +183,32 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
+    select(after: .didFail, at: index, now: now, into: &effects)
+    guard index != selector.spareIndex else { return endpoints[index].resetConnection() }
+    endpoints[index].failureCount += 1
+    endpoints[index].failure = reason
+    setInterruption(reason, at: index, into: &effects)
+    abandonConnection(index, now: now, into: &effects)
+    failUnreachableCalls(index, now: now, into: &effects)
+  }
+
+  /// Queues the calls and watches of a connection that has ended to be sent again.
+  mutating func abandonConnection(_ index: Int, now: Instant, into effects: inout ClientEffects) {
     if endpoints[index].isOpen, !heldGrants.isEmpty, case .open(var state) = session {
       // Revocations can't reach the session until it sends a request on another connection.
       state.renewAt = min(state.renewAt, now.advanced(by: .seconds(1)))
       session = .open(state)
     }
     endpoints[index].resetConnection()
-    endpoints[index].failureCount += 1
-    endpoints[index].failure = reason
-    select(after: .didFail, at: index, now: now, into: &effects)
     requeueSentCalls(from: index)
     resendParked(for: index)
-    setInterruption(reason, at: index, into: &effects)
     failOverWatches(from: index, into: &effects)
-    failUnreachableCalls(index, now: now, into: &effects)
+  }
+
+  /// Closes a connection that has no calls or watches.
+  mutating func closeConnection(_ index: Int, into effects: inout ClientEffects) {
+    if let link = endpoints[index].link { effects.closes.append(link) }
+    endpoints[index].resetConnection()
   }
 
   /// Requeues an endpoint's in-flight calls ahead of those that haven't been sent yet.
@@ -231,17 +226,23 @@ extension ClientMachine {
     }
     for id in pinned { move(id, to: .pinned(index)) }
     calls.prepend(&endpoints[index].inFlight, to: &sendQueue)
-    endpoints[index].inFlightCounts = (0, 0)
+    endpoints[index].inFlightCounts = (0, 0, 0)
+  }
+
+  func linkDeadline(of index: Int) -> Instant {
+    endpoints[index].deadline(settings, canFailOver: listedIndices.count > 1)
   }
 
   mutating func expireLinks(now: Instant, into effects: inout ClientEffects) {
     for index in endpoints.indices {
-      let deadline = endpoints[index].deadline(settings, canFailOver: endpoints.count > 1)
-      guard now >= deadline, let link = endpoints[index].link else { continue }
-      if endpoints[index].isOpen, endpoints[index].probedAt == nil {
+      guard let link = endpoints[index].link else { continue }
+      if now < linkDeadline(of: index) {
+        guard now >= endpoints[index].probeDeadline(settings) else { continue }
+        sendProbe(to: index, now: now, into: &effects)
+      } else if endpoints[index].isOpen, endpoints[index].probedAt == nil {
         endpoints[index].probedAt = now
         // Any data received from the node proves that it is alive.
-        sendProbe(to: index, into: &effects)
+        sendProbe(to: index, now: now, into: &effects)
       } else if endpoints[index].timedOutAt == nil {
         endpoints[index].timedOutAt = now
       } else if case .resolving = endpoints[index].state {
@@ -264,30 +265,33 @@ extension ClientMachine {
     if endpoints.contains(where: \.isOpen) { failUnreachableCalls(index, now: now, into: &effects) }
   }
 
-  /// Requests a node's status with correlation ID 0, which no call uses.
-  func sendProbe(to index: Int, into effects: inout ClientEffects) {
-    guard let link = endpoints[index].link else { return }
-    effects.send(on: link) { $0.appendFrame(.status, correlationID: 0) { _ in } }
-  }
-
   /// Returns whether the endpoint is the candidate, or calls or watches wait to be sent to it.
   func needsConnection(_ index: Int) -> Bool {
-    if !endpoints[index].pinned.isEmpty || index == selector.candidate { return true }
+    if !endpoints[index].pinned.isEmpty || selector.isCandidate(index) { return true }
     guard index == selector.preferred else { return false }
     return
       !(sendQueue.isEmpty && awaitingSequence.isEmpty && retryQueue.isEmpty && idleWatches.isEmpty)
   }
 
   mutating func connectIfNeeded(now: Instant, into effects: inout ClientEffects) {
-    for index in endpoints.indices
-    where endpoints[index].link == nil && now >= selector.retryTimes[index]
-      && needsConnection(index)
-    {
-      lastLinkID += 1
-      let link = LinkID(lastLinkID)
-      endpoints[index].link = link
-      endpoints[index].state = .connecting(since: now)
-      effects.connects.append((link, index))
+    for index in listedIndices where endpoints[index].link == nil && needsConnection(index) {
+      if now >= selector.retryTime(of: index) {
+        connect(index, to: index, now: now, into: &effects)
+      }
     }
+  }
+
+  /// Starts the connection at `index`, which is either the endpoint's own or the spare.
+  mutating func connect(
+    _ index: Int,
+    to endpoint: Int,
+    now: Instant,
+    into effects: inout ClientEffects
+  ) {
+    lastLinkID += 1
+    let link = LinkID(lastLinkID)
+    endpoints[index].link = link
+    endpoints[index].state = .connecting(since: now)
+    effects.connects.append((link, endpoint))
   }
 }

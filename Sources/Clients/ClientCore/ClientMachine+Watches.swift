@@ -15,14 +15,12 @@ extension ClientMachine {
   /// The watch ID in `request` is ignored because the client assigns its own.
   package mutating func watch(
     _ request: WatchRequest,
-    reportsInterruptions: Bool = false,
     now: Instant,
     into effects: inout ClientEffects
   ) -> WatchID {
     lastWatchID += 1
     let id = WatchID(lastWatchID)
     watches.append(ClientWatch(id: id, originalRequest: request))
-    watches[watches.count - 1].reportsInterruptions = reportsInterruptions
     idleWatches.append(id)
     advance(now: now, into: &effects)
     return id
@@ -89,9 +87,7 @@ extension ClientMachine {
       watches[slot].state = .idle
       idleWatches.append(first.id)
     }
-    guard !idleWatches.isEmpty, endpoints[selector.preferred].isOpen,
-      let link = endpoints[selector.preferred].link
-    else { return }
+    guard !idleWatches.isEmpty, let link = usableLink(of: selector.preferred) else { return }
     let idleIDs = idleWatches
     idleWatches = []
     for id in idleIDs {
@@ -138,7 +134,7 @@ extension ClientMachine {
     }
   }
 
-  /// Fails over the watches on an endpoint that has disconnected or lost its leader.
+  /// Fails over the watches on an endpoint that has disconnected or isn't current.
   mutating func failOverWatches(from index: Int, into effects: inout ClientEffects) {
     for slot in watches.indices where watches[slot].state == .running(index) {
       detachWatch(slot, into: &effects)
@@ -170,8 +166,8 @@ extension ClientMachine {
     }
     switch try Reply(decodingAll: body) {
     case .watching(let start):
-      // A node accepts a watch even without a leader, so only its status can end the interruption.
-      if watches[slot].isInterrupted { sendProbe(to: index, into: &effects) }
+      // A node accepts a watch even if it isn't current.
+      watches[slot].setInterruption(endpoints[index].interruption, into: &effects)
       if watches[slot].nextRevision == .zero { watches[slot].nextRevision = start }
       guard !watches[slot].isStarted else { return }
       watches[slot].isStarted = true
@@ -202,7 +198,7 @@ extension ClientMachine {
       watches[slot].setInterruption(failure.message, into: &effects)
       pausedWatches.append((now.advanced(by: .milliseconds(100)), id))
       endpoints[index].failure = failure.code.message
-      select(after: .didRefuseWatches, at: index, now: now, into: &effects)
+      select(afterRejection: .didRefuse, at: index, now: now, into: &effects)
     default:
       endWatch(slot)
       effects.notices.append(.watch(id, .refused(failure)))
@@ -233,7 +229,6 @@ extension ClientMachine {
     }
     newestRevision = max(newestRevision, event.revision)
     let changes = watches[slot].accept(event)
-    if !changes.isEmpty { watches[slot].setInterruption(nil, into: &effects) }
     guard !changes.isEmpty || watches[slot].originalRequest.wantsProgress else { return }
     effects.notices.append(
       .watch(id, .changes(changes, revision: event.revision, isComplete: !event.hasMore))

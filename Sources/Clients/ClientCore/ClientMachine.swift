@@ -3,11 +3,12 @@ import RoostWire
 
 /// The client's I/O-free state machine, which turns calls and connection events into effects.
 ///
-/// Calls go to the preferred endpoint until it fails or redirects to the leader. In-flight calls
-/// are then resent with the same request ID, so that each takes effect at most once. The cost of
+/// Calls go to the endpoint that the ``NodeSelector`` prefers. If that fails, the calls in flight
+/// are resent with the same request ID, so that each takes effect at most once. The cost of
 /// handling an event depends on the calls it affects, not on the total number pending.
 package struct ClientMachine: Sendable {
   package let settings: ClientSettings
+  /// The endpoints that the application has listed, followed by the spare connection.
   package internal(set) var endpoints: [Endpoint]
   /// The auth token sent after each handshake, or empty if there is none.
   private(set) var token: [UInt8] = []
@@ -59,8 +60,8 @@ package struct ClientMachine: Sendable {
     precondition(!endpoints.isEmpty, "endpoints must not be empty")
     self.settings = settings
     self.random = random
-    self.endpoints = endpoints.map { Endpoint(address: $0) }
-    selector = NodeSelector(count: endpoints.count, settings: settings, random: &self.random)
+    self.endpoints = (endpoints + [""]).map { Endpoint(address: $0) }
+    selector = NodeSelector(count: endpoints.count, settings: settings, random: self.random.split())
   }
 
   /// Sets the auth token and reauthenticates all open connections.
@@ -139,10 +140,7 @@ package struct ClientMachine: Sendable {
     leases = [:]
     selector.stopSearching()
     for id in calls.ids { finish(id, .closed, now: now, into: &effects) }
-    for index in endpoints.indices {
-      if let link = endpoints[index].link { effects.closes.append(link) }
-      endpoints[index].resetConnection()
-    }
+    for index in endpoints.indices { closeConnection(index, into: &effects) }
   }
 
   /// Reports the session and its locks as lost, without notifying the cluster.
@@ -158,12 +156,12 @@ package struct ClientMachine: Sendable {
     }
     if let first = pausedWatches.first { deadline = min(deadline, first.until) }
     deadline = min(deadline, leaseRenewals.first?.time ?? .distantFuture)
+    deadline = min(deadline, selector.replacement?.deadline ?? .distantFuture)
     for index in endpoints.indices {
-      let endpoint = endpoints[index]
-      deadline = min(deadline, endpoint.deadline(settings, canFailOver: endpoints.count > 1))
-      // A disconnected endpoint's retry time matters only if there is something to send to it.
-      if endpoint.link == nil, needsConnection(index) {
-        deadline = min(deadline, selector.retryTimes[index])
+      if endpoints[index].link != nil {
+        deadline = min(deadline, linkDeadline(of: index), endpoints[index].probeDeadline(settings))
+      } else if needsConnection(index) {
+        deadline = min(deadline, selector.retryTime(of: index))
       }
     }
     return deadline
@@ -176,23 +174,27 @@ package struct ClientMachine: Sendable {
     enqueueDueRetries(now: now)
     advanceSession(now: now, into: &effects)
     renewLeases(now: now)
+    adoptSpareIfDue(now: now, into: &effects)
     connectIfNeeded(now: now, into: &effects)
     sendQueuedCalls(now: now, into: &effects)
     startWatches(now: now, into: &effects)
     deadlines.removeStale(calls)
   }
 
-  /// The number of times that the client has tried every endpoint and seen each one fail.
-  ///
-  /// This is the lowest failure count of any endpoint.
+  /// The indexes of the endpoints that the application has listed.
+  var listedIndices: Range<Int> { 0..<selector.spareIndex }
+
+  /// The number of times that the client has tried every address and seen each one fail.
   var completedRounds: Int {
     var rounds = Int.max
-    for endpoint in endpoints { rounds = min(rounds, endpoint.failureCount) }
+    for index in listedIndices {
+      rounds = min(rounds, endpoints[index].failureCount / endpoints[index].addressCount)
+    }
     return rounds
   }
 
   /// The most recent failure of each endpoint.
   package var reports: [EndpointReport] {
-    endpoints.map { EndpointReport(address: $0.address, failure: $0.failure) }
+    endpoints[listedIndices].map { EndpointReport(address: $0.address, failure: $0.failure) }
   }
 }

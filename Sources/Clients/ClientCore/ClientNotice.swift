@@ -34,7 +34,7 @@ package enum ClientWatchUpdate: Equatable, Sendable {
   ///
   /// If `isComplete` is `true`, all changes through `revision` have now been delivered.
   case changes([WatchEvent.Change], revision: Revision, isComplete: Bool)
-  /// The watch can't receive changes for the given reason, or can again if the reason is `nil`.
+  /// The watch is stale for the given reason, or current again if the reason is `nil`.
   case interruption(String?)
   /// The watch terminated because of compaction, and a new one can start from `oldest`.
   case compacted(oldest: Revision)

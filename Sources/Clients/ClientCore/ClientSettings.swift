@@ -1,3 +1,4 @@
+import RoostBase
 import RoostWire
 
 /// The timeouts, retry policy, and limits of a `ClientMachine`.
@@ -28,7 +29,9 @@ package struct ClientSettings: Hashable, Sendable {
   package var failsFast = true
   /// Whether to try the endpoints in the given order instead of a random one.
   package var prefersFirstEndpoint = true
-  /// The time without a leader after which watches and queued acquires leave a node.
+  /// Whether another connection to an endpoint may reach another node, as it can't in one process.
+  package var opensSpareConnections = true
+  /// The time for which a node may fail to be current before the client looks for a better one.
   package var quorumTimeout = Duration.seconds(3)
   /// The delay before retrying a call.
   package var retryDelay = Duration.milliseconds(20)
@@ -47,4 +50,9 @@ package struct ClientSettings: Hashable, Sendable {
   package var label: [UInt8] = []
 
   package init() {}
+
+  /// The time after which a node is probed even if it keeps sending data.
+  ///
+  /// The probes after a silence are at most this far apart, so an idle client needs no others.
+  var probeInterval: UInt64 { 2 * idleTimeout.wholeNanoseconds }
 }

@@ -37,8 +37,7 @@ struct ClientWatch: Sendable {
   var unreadByteCount = 0
   /// Whether any node has confirmed the watch.
   var isStarted = false
-  var reportsInterruptions = false
-  var isInterrupted = false
+  private var isInterrupted = false
 
   init(id: WatchID, originalRequest: WatchRequest) {
     self.id = id
@@ -59,7 +58,7 @@ struct ClientWatch: Sendable {
 
   /// Records why the watch can't receive changes, or `nil` if it can, and reports a transition.
   mutating func setInterruption(_ reason: String?, into effects: inout ClientEffects) {
-    guard reportsInterruptions, isInterrupted != (reason != nil) else { return }
+    guard isInterrupted != (reason != nil) else { return }
     isInterrupted.toggle()
     effects.notices.append(.watch(id, .interruption(reason)))
   }

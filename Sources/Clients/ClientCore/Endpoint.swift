@@ -28,14 +28,18 @@ package struct Endpoint: Sendable {
   var inFlight = CallTable.Queue()
   /// The time at which `inFlight` last became nonempty.
   var inFlightSince = Instant(nanoseconds: 0)
-  /// The numbers of calls in `inFlight` that can't be resent elsewhere, and that are costly to.
-  var inFlightCounts = (pinned: 0, large: 0)
+  /// The numbers of calls in `inFlight` that can and can't be resent elsewhere, and the large ones.
+  var inFlightCounts = (movable: 0, pinned: 0, large: 0)
   /// The number of watches and queued acquires that expect events on the connection.
   var listenerCount = 0
+  /// The reason why the node's watches are stale, according to its latest report.
+  var interruption: String?
   /// The buffered bytes of an incomplete frame.
   var partialFrame: [UInt8] = []
   var lastReceivedAt = Instant(nanoseconds: 0)
-  /// The time of the probe, if nothing has been received since.
+  /// The time at which a probe was last sent or answered.
+  var lastProbeAt = Instant(nanoseconds: 0)
+  /// The time of the probe that followed a silence, if nothing has been received since.
   var probedAt: Instant?
   /// The start of the grace period, if nothing has been received since.
   var timedOutAt: Instant?
@@ -43,7 +47,7 @@ package struct Endpoint: Sendable {
   var slowUntil = Instant(nanoseconds: 0)
   /// The round-trip time in nanoseconds, as measured while the connection was being set up.
   var roundTripNanoseconds: UInt64 = 0
-  /// Whether nothing has been received since a call timed out or this became the candidate.
+  /// Whether nothing has been received since a call timed out, or the selector awaits a report.
   ///
   /// The connection may be dead, so later calls must not reset the idle timer.
   var hasOverdueResponse = false
@@ -67,6 +71,13 @@ package struct Endpoint: Sendable {
 
   /// Whether a response or event is expected from the node.
   var isBusy: Bool { !inFlight.isEmpty || listenerCount > 0 || hasOverdueResponse }
+
+  /// Returns the initial state of another connection to the same address.
+  func makeSpare() -> Endpoint {
+    var spare = Endpoint(address: address)
+    spare.timeoutCount = timeoutCount
+    return spare
+  }
 
   mutating func resetConnection() {
     state = .idle
@@ -131,6 +142,13 @@ package struct Endpoint: Sendable {
       else { return idleDeadline }
       return min(idleDeadline, max(start, inFlightSince).advanced(by: settings.responseTimeout))
     }
+  }
+
+  /// Returns the time at which a node that the client waits for must show again that it is current.
+  func probeDeadline(_ settings: ClientSettings) -> Instant {
+    guard listenerCount + inFlightCounts.movable > 0, probedAt == nil else { return .distantFuture }
+    let start = listenerCount > 0 ? lastProbeAt : max(lastProbeAt, inFlightSince)
+    return start.advanced(byNanoseconds: settings.probeInterval)
   }
 
   /// Estimates the current cluster time from the last value that the node reported.

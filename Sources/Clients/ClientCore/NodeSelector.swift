@@ -1,8 +1,23 @@
 import RoostBase
 
-/// Chooses the endpoint that gets the client's calls and watches.
+/// Chooses the node that gets the client's calls and watches.
+///
+/// A client stays on a node while the node keeps showing that it is current. Otherwise, it asks the
+/// other endpoints in turn, and moves if one of them is better. An endpoint can stand for several
+/// nodes, so if none is current, the client also tries a *spare* connection to one of them. It uses
+/// its own node throughout, so a search that finds nothing interrupts nothing.
 struct NodeSelector: Sendable {
-  /// Something that happened to an endpoint.
+  /// A node's reply to a probe.
+  struct Report: Sendable {
+    /// The report of a node that can't be reached, or has just rejected a request.
+    fileprivate static let worst = Report(canServe: false, lag: .max)
+
+    let canServe: Bool
+    /// The nanoseconds since the node was last known to be current.
+    let lag: UInt64
+  }
+
+  /// Something that happened to an endpoint or to the spare connection.
   enum Event: Sendable {
     case didFail
     /// The connection attempt is overdue, but continues.
@@ -13,69 +28,199 @@ struct NodeSelector: Sendable {
     case didRefuse
     /// The node has rejected a request for lack of a leader, which the next endpoint may have been.
     case didMissLeader
-    case didRefuseWatches
-    case didRespond
+    /// The node has replied to a probe. It is in use if it has work that another node could do.
+    case didReport(Report, isInUse: Bool)
+    /// The spare connection has taken the place of the endpoint's own.
+    case didAdoptSpare
   }
 
   enum Action: Equatable, Sendable {
     case none
     /// Connect to the endpoint if necessary, and request its node's status.
     case probe(Int)
+    /// Move the endpoint's watches, lock waits, and reads to the preferred endpoint.
+    case leave(Int)
+    case openSpare(to: Int)
+    case closeSpare
+  }
+
+  private enum Spare: Sendable {
+    case closed
+    case probing
+    /// The spare has reached a better node, and waits for the calls on the connection it replaces.
+    case waiting(until: Instant)
+  }
+
+  private struct Entry: Sendable {
+    /// The endpoint to try after this one.
+    var successor = 0
+    var retryAt = Instant(nanoseconds: 0)
+    /// The latest report, which is favorable until the endpoint has been tried.
+    var report = Report(canServe: true, lag: 0)
+    /// The time until which the report describes an open connection.
+    var reportExpiry = Instant(nanoseconds: 0)
   }
 
   private static let reconnectDelay = Duration.milliseconds(100)
+  /// The bounds of the time between two spare connections, which doubles each time.
+  private static let spareDelays = Duration.milliseconds(200)...Duration.seconds(5)
 
+  private let settings: ClientSettings
+  private var entries: [Entry]
+  private var random: SplitMix64
   private(set) var preferred: Int { didSet { candidate = nil } }
-  /// The endpoint that becomes the preferred one as soon as its node responds.
-  private(set) var candidate: Int?
-  /// The endpoint to try after each one.
-  private var successors: [Int]
-  /// The earliest time of each endpoint's next connection attempt.
-  private(set) var retryTimes: [Instant]
+  /// The endpoint that is being asked, and the report that it has to improve on.
+  private var candidate: (index: Int, baseline: Report)?
+  private var spare = Spare.closed
+  /// The endpoint of the latest spare connection.
+  private var spareEndpoint = 0
+  private var spareDelay = spareDelays.lowerBound
+  private var nextSpareAt = Instant(nanoseconds: 0)
 
-  init(count: Int, settings: ClientSettings, random: inout SplitMix64) {
+  init(count: Int, settings: ClientSettings, random: SplitMix64) {
+    self.settings = settings
+    self.random = random
     var order = Array(0..<count)
     if !settings.prefersFirstEndpoint {
       // If all clients used one order, a rolling restart would collect them on one member.
-      for index in order.indices { order.swapAt(index, Int(random.below(UInt64(index + 1)))) }
+      for index in order.indices { order.swapAt(index, Int(self.random.below(UInt64(index + 1)))) }
     }
     preferred = order[0]
-    successors = order
-    retryTimes = Array(repeating: Instant(nanoseconds: 0), count: count)
+    entries = Array(repeating: Entry(), count: count)
     for (position, index) in order.enumerated() {
-      successors[index] = order[(position + 1) % count]
+      entries[index].successor = order[(position + 1) % count]
     }
   }
 
+  // MARK: Properties
+
+  /// The index that stands for the spare connection, which follows those of the endpoints.
+  var spareIndex: Int { entries.count }
+
+  /// The endpoint that gets no requests until it adopts the spare, and the latest time to do that.
+  var replacement: (index: Int, deadline: Instant)? {
+    if case .waiting(let deadline) = spare { (spareEndpoint, deadline) } else { nil }
+  }
+
+  func isCandidate(_ index: Int) -> Bool { index == candidate?.index }
+
+  /// Returns the earliest time of an endpoint's next connection attempt.
+  func retryTime(of index: Int) -> Instant { entries[index].retryAt }
+
+  /// Returns whether a node is too far behind for its watches.
+  func isStale(_ report: Report) -> Bool { report.lag > settings.quorumTimeout.wholeNanoseconds }
+
+  /// Returns whether a node is further behind than an election or a long distance explains.
+  private func isBehind(_ report: Report) -> Bool {
+    report.lag > settings.quorumTimeout.wholeNanoseconds / 3
+  }
+
+  /// Compares two nodes, with a margin that keeps a client from alternating between similar ones.
+  private func isBetter(_ report: Report, than other: Report) -> Bool {
+    report.canServe && (!other.canServe || isBehind(other) && report.lag < other.lag / 3)
+  }
+
+  // MARK: Events
+
   mutating func handle(_ event: Event, at index: Int, now: Instant) -> Action {
+    guard index != spareIndex else { return handleSpare(event, now: now) }
     switch event {
     case .didFail:
-      retryTimes[index] = now.advanced(by: Self.reconnectDelay)
+      entries[index].retryAt = now.advanced(by: Self.reconnectDelay)
       fallthrough
     case .didStall:
+      entries[index].report = .worst
+      entries[index].reportExpiry = now
       if index == preferred { preferred = endpoint(after: index, now: now) }
-      if index == candidate { return probeCandidate(after: index, now: now) }
-    case .didRedirectHere: preferred = index
-    case .didRefuse: if index == preferred { preferred = endpoint(after: index, now: now) }
+      guard let candidate, index == candidate.index else { return .none }
+      return search(after: index, improving: candidate.baseline, now: now)
+    case .didRedirectHere:
+      preferred = index
+      return .none
+    case .didRefuse:
+      if index == preferred { preferred = endpoint(after: index, now: now) }
+      return openSpareIfDue(now: now)
     case .didMissLeader:
-      if index == preferred, candidate == nil { return probeCandidate(after: index, now: now) }
-    case .didRefuseWatches: if index == preferred { preferred = successors[index] }
-    case .didRespond: if index == candidate { preferred = index }
+      guard index == preferred, candidate == nil else { return .none }
+      return search(after: index, improving: .worst, now: now)
+    case .didReport(let report, let isInUse):
+      entries[index].report = report
+      entries[index].reportExpiry = now.advanced(by: settings.quorumTimeout)
+      return didReport(at: index, isInUse: isInUse, now: now)
+    case .didAdoptSpare:
+      entries[index] = Entry(successor: entries[index].successor)
+      preferred = index
+      spare = .closed
+      return .none
+    }
+  }
+
+  mutating func stopSearching() {
+    candidate = nil
+    spare = .closed
+  }
+
+  private mutating func didReport(at index: Int, isInUse: Bool, now: Instant) -> Action {
+    let report = entries[index].report
+    if let candidate, index == candidate.index {
+      guard isBetter(report, than: candidate.baseline) else {
+        return search(after: index, improving: candidate.baseline, now: now)
+      }
+      let previous = exchange(&preferred, with: index)
+      return isStale(entries[previous].report) ? .leave(previous) : .none
+    }
+    guard isInUse, isStale(report) else { return .none }
+    guard index == preferred else { return .leave(index) }
+    return candidate == nil ? search(after: index, improving: report, now: now) : .none
+  }
+
+  private mutating func handleSpare(_ event: Event, now: Instant) -> Action {
+    switch event {
+    case .didReport(let report, _):
+      guard case .probing = spare else { return .none }
+      guard isBetter(report, than: entries[preferred].report) else {
+        spare = .closed
+        return .closeSpare
+      }
+      spare = .waiting(until: now.advanced(by: settings.idleTimeout))
+      return .leave(exchange(&preferred, with: spareEndpoint))
+    case .didFail: spare = .closed
+    case .didStall, .didRedirectHere, .didRefuse, .didMissLeader, .didAdoptSpare: break
     }
     return .none
   }
 
-  mutating func stopSearching() { candidate = nil }
+  // MARK: Searching
+
+  /// Returns all endpoints in the order in which they follow one, which comes last.
+  private func endpoints(after index: Int) -> some Sequence<Int> {
+    sequence(first: entries[index].successor) { entries[$0].successor }.prefix(entries.count)
+  }
 
   /// Returns the next endpoint, skipping those in backoff.
   private func endpoint(after index: Int, now: Instant) -> Int {
-    let order = sequence(first: successors[index]) { successors[$0] }
-    return order.prefix(successors.count).first { now >= retryTimes[$0] } ?? successors[index]
+    endpoints(after: index).first { now >= entries[$0].retryAt } ?? entries[index].successor
   }
 
-  private mutating func probeCandidate(after index: Int, now: Instant) -> Action {
+  private mutating func search(after index: Int, improving baseline: Report, now: Instant) -> Action
+  {
     let next = endpoint(after: index, now: now)
-    candidate = next == preferred ? nil : next
-    return candidate.map { .probe($0) } ?? .none
+    candidate = next == preferred ? nil : (next, baseline)
+    return candidate == nil ? openSpareIfDue(now: now) : .probe(next)
+  }
+
+  private mutating func openSpareIfDue(now: Instant) -> Action {
+    guard settings.opensSpareConnections, case .closed = spare, now >= nextSpareAt,
+      entries.allSatisfy({ isBehind($0.report) }),
+      let index = endpoints(after: spareEndpoint).first(where: { now < entries[$0].reportExpiry })
+    else { return .none }
+    let isNewOutage = now >= nextSpareAt.advanced(by: Self.spareDelays.upperBound)
+    spareDelay =
+      isNewOutage ? Self.spareDelays.lowerBound : min(spareDelay * 2, Self.spareDelays.upperBound)
+    let half = spareDelay.wholeNanoseconds / 2
+    nextSpareAt = now.advanced(byNanoseconds: half + random.below(half))
+    spare = .probing
+    spareEndpoint = index
+    return .openSpare(to: index)
   }
 }

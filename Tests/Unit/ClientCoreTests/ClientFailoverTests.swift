@@ -86,6 +86,7 @@ import Testing
     // The search continues past the endpoint that fails.
     try harness.refuseConnection()
     let third = try harness.accept()
+    harness.deliverStatus(on: third)
     _ = try harness.takeFrames()
     _ = harness.put()
     #expect(harness.effects.sends.map(\.link) == [third])

@@ -56,15 +56,8 @@ struct ClientMachineHarness {
     let (link, endpoint) = try #require(takeConnect())
     machine.didConnect(link, now: now, into: &effects)
     effects.sends = effects.sends.filter { $0.bytes.count != Hello.byteCount }
-    let reply = HelloReply(
-      result: .accepted,
-      cluster: ClusterID(1),
-      node: NodeID(UInt64(endpoint + 1)),
-      leader: NodeID(leader),
-      clusterTime: ClusterTime(0)
-    )
     now = now.advanced(by: delay)
-    receive(reply.encoded(), on: link)
+    deliverHello(from: endpoint, leader: leader, on: link)
     // Drop the probe that follows the handshake.
     var probe: [UInt8] = []
     probe.appendFrame(.status, correlationID: 0) { _ in }
@@ -74,6 +67,27 @@ struct ClientMachineHarness {
       effects.sends.removeAll { $0.bytes.isEmpty }
     }
     return link
+  }
+
+  mutating func deliverHello(from index: Int, leader: UInt64 = 1, on link: LinkID) {
+    let reply = HelloReply(
+      result: .accepted,
+      cluster: ClusterID(1),
+      node: NodeID(UInt64(index + 1)),
+      leader: NodeID(leader),
+      clusterTime: ClusterTime(0)
+    )
+    receive(reply.encoded(), on: link)
+  }
+
+  /// Delivers the reply to a probe.
+  mutating func deliverStatus(canServe: Bool = true, lag: Duration = .zero, on link: LinkID) {
+    var status = NodeStatus()
+    status.leader = NodeID(canServe ? 1 : 0)
+    status.nanosecondsSinceContact = lag.wholeNanoseconds
+    var bytes: [UInt8] = []
+    bytes.appendFrame(.reply, correlationID: 0) { status.encode(into: &$0) }
+    receive(bytes, on: link)
   }
 
   mutating func refuseConnection() throws {

@@ -157,13 +157,10 @@ import Testing
     var (harness, link, _, _) = try Self.startWatch()
     harness.advanceTime(.milliseconds(800))
     #expect(try harness.takeFrames().map(\.kind) == [.status], "an idle node must be pinged")
-    var status = NodeStatus()
-    status.nanosecondsSinceContact = 4_000_000_000
-    var bytes: [UInt8] = []
-    bytes.appendFrame(.reply, correlationID: 0) { status.encode(into: &$0) }
-    harness.receive(bytes, on: link)
-    #expect(try harness.takeFrames().map(\.kind) == [.cancelWatch])
-    #expect(harness.takeConnect()?.endpoint == 1)
+    harness.deliverStatus(canServe: false, lag: .seconds(4), on: link)
+    #expect(harness.effects.connects.last?.endpoint == 1)
+    harness.deliverStatus(on: try harness.accept())
+    #expect(try harness.takeFrames().map(\.kind) == [.cancelWatch, .watch])
   }
 
   @Test func cancelledWatchDeliversNoEvents() throws {

@@ -63,7 +63,11 @@ extension Admin {
   /// - Returns: A stream of the backup file's contents.
   /// - Throws: ``RoostError`` if no member can serve a backup, or if several clusters could.
   public func beginBackup() async throws -> BackupStream {
-    try await cluster.withDeadline { try await beginBackup(.begin) }
+    try await cluster.withDeadline {
+      // If one address stands for the cluster, this read finds a node that is current.
+      _ = try await cluster.revision()
+      return try await beginBackup(.begin)
+    }
   }
 
   /// Starts a backup of one node's state, which works without a quorum.
@@ -109,7 +113,7 @@ extension Admin {
       throw RoostError(Failure(.notMember))
     }
     // No member reported its status. Send a regular query to surface the underlying error.
-    _ = try await cluster.send(.query(request == .begin ? .linearizable : .serializable, .status))
+    _ = try await cluster.send(.query(.serializable, .status))
     throw RoostError(.unreachable, "no member is available to serve a backup; retry later")
   }
 }

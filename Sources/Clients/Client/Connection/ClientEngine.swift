@@ -256,14 +256,9 @@ actor ClientEngine: LoopDriver {
     return !isClosed && !Task.isCancelled
   }
 
-  func watch(_ request: WatchRequest, reportsInterruptions: Bool) -> WatchID? {
+  func watch(_ request: WatchRequest) -> WatchID? {
     guard !isClosed else { return nil }
-    let id = machine.watch(
-      request,
-      reportsInterruptions: reportsInterruptions,
-      now: self.now,
-      into: &effects
-    )
+    let id = machine.watch(request, now: self.now, into: &effects)
     dispatcher.open(id)
     return id
   }
@@ -430,6 +425,10 @@ actor ClientEngine: LoopDriver {
     switch destinations[endpoint] {
     case .address(let address): open(id, endpoint, address)
     case .name(let name):
+      // A second connection is meant to reach another node.
+      for link in links.values where link.endpoint == endpoint {
+        didFail(link.address, of: endpoint)
+      }
       lookups[id] = (resolver.lookUp(name) { [weak loop] in loop?.wakeUp() }, endpoint)
       machine.didStartLookup(for: id, now: self.now)
     }

@@ -9,7 +9,7 @@ import Synchronization
 public enum MirrorStatus: Sendable, Hashable {
   /// The copy is receiving updates.
   case current
-  /// The copy has stopped receiving updates because of an error, and keeps trying to resume.
+  /// The copy gets no updates, or gets them several seconds late, and keeps trying to resume.
   case stale(RoostError)
   /// The client was closed, so the copy will never change again.
   case closed
@@ -147,7 +147,7 @@ final class MirrorCore<Value: Storable>: Sendable {
   private func watch() async throws {
     let start = Revision(state.withLock { $0.revision } + 1)
     let request = WatchRequest(watch: 0, range: keys.range, start: start)
-    let handle = try await cluster.watch(request, reportsInterruptions: true)
+    let handle = try await cluster.watch(request)
     // A revision may span several events. Buffer them so that it is applied atomically.
     var pendingChanges: [WatchEvent.Change] = []
     var interruption: RoostError?

@@ -77,11 +77,16 @@ public struct WatchOptions: Sendable, Hashable {
 /// - `compacted`: Undelivered changes have been compacted.
 /// - `permissionDenied`: The user may no longer read the keys.
 ///
+/// When a watch loses its node, or that node falls behind, the client looks for another one and
+/// reports ``ClientHooks/Event/backgroundFailure(activity:_:)``.
+///
 /// A slow consumer uses a bounded buffer in the client and no server resources. Only one task at a
 /// time may iterate over a watch, and each loop continues where the previous one stopped.
 public struct Watch<Value: Storable>: AsyncSequence, Sendable {
   fileprivate let handle: WatchHandle
   fileprivate let prefix: Key
+  /// Receives the reason when the watch becomes stale, and `nil` when it is current again.
+  package var onInterruption: @Sendable (String?) -> Void
 
   /// Creates an iterator over the watch's changes.
   public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(watch: self) }
@@ -98,7 +103,10 @@ public struct Watch<Value: Storable>: AsyncSequence, Sendable {
     public mutating func next(
       isolation actor: isolated (any Actor)? = #isolation
     ) async throws -> Change<Value>? {
-      Change(try await watch.handle.nextChange(), below: watch.prefix)
+      Change(
+        try await watch.handle.nextChange(onInterruption: watch.onInterruption),
+        below: watch.prefix
+      )
     }
   }
 }
@@ -121,11 +129,14 @@ final class WatchHandle: Sendable {
     Task { await engine.cancelWatch(id) }
   }
 
-  func nextChange() async throws -> WatchEvent.Change {
+  func nextChange(onInterruption: (String?) -> Void) async throws -> WatchEvent.Change {
     while true {
       if let change = unreadChanges.withLock({ $0.popFirst() }) { return change }
-      guard case .changes(let changes, _, _) = try await next() else { continue }
-      unreadChanges.withLock { $0 = (Array($0) + changes)[...] }
+      switch try await next() {
+      case .changes(let changes, _, _): unreadChanges.withLock { $0 = (Array($0) + changes)[...] }
+      case .interruption(let reason): onInterruption(reason)
+      case .started, .compacted, .refused: break
+      }
     }
   }
 
@@ -176,16 +187,15 @@ extension Keyspace {
     request.excludesDeletes = options.withoutRemovals
     request.wantsPrevious = options.wantsPrevious
     request.newestOnly = options.newestOnly
-    return Watch(handle: try await cluster.watch(request), prefix: prefix)
+    return Watch(handle: try await cluster.watch(request), prefix: prefix) { [cluster] reason in
+      if let reason { cluster.report(RoostError(.unreachable, reason), during: "watch") }
+    }
   }
 }
 
 extension ClusterClient {
-  func watch(
-    _ request: WatchRequest,
-    reportsInterruptions: Bool = false
-  ) async throws -> WatchHandle {
-    guard let id = await engine.watch(request, reportsInterruptions: reportsInterruptions) else {
+  func watch(_ request: WatchRequest) async throws -> WatchHandle {
+    guard let id = await engine.watch(request) else {
       throw RoostError.closed
     }
     return WatchHandle(id, self)

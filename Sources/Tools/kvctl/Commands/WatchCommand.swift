@@ -63,7 +63,7 @@ enum WatchCommand {
         try await cluster.revision()
       }
     let start = StoreRevision(baseRevision)
-    let watch = try await cluster.watch(keys, as: [UInt8].self, after: start, options: options)
+    let watch = try await watch(keys, after: start, options, cluster)
     return try await withCancellationOnSignal {
       var next = baseRevision + 1
       var changes = watch.makeAsyncIterator()
@@ -83,6 +83,19 @@ enum WatchCommand {
       }
       return report
     }
+  }
+
+  private static func watch(
+    _ keys: Keys,
+    after revision: StoreRevision,
+    _ options: WatchOptions,
+    _ cluster: ClusterClient
+  ) async throws -> Watch<[UInt8]> {
+    var watch = try await cluster.watch(keys, as: [UInt8].self, after: revision, options: options)
+    watch.onInterruption = { reason in
+      Output.note(reason.map { "warning: the watch is stale: \($0)" } ?? "the watch has resumed")
+    }
+    return watch
   }
 
   /// Runs the command for the current state, and again whenever that state is out of date.
@@ -138,7 +151,7 @@ enum WatchCommand {
     _ cluster: ClusterClient
   ) async throws {
     do {
-      for try await _ in try await cluster.watch(keys, as: [UInt8].self, after: revision) { return }
+      for try await _ in try await watch(keys, after: revision, WatchOptions(), cluster) { return }
     } catch let error as RoostError where error.isHistoryUnavailable {
       return
     }
