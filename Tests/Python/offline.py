@@ -127,7 +127,7 @@ def check_untrusted_node():
     client = scripted(mock.Mock(side_effect=[denial] * 3))
     expect_error(denial.code, lambda: client.put("a", "1"))
     change = roost.Change(b"a", b"1", 2, 1)
-    with mock.patch("roost._watches._stream", side_effect=[denial, [([change], 2)]]):
+    with mock.patch("roost._watches._stream", side_effect=[denial, [([change], 2, None)]]):
         assert next(client.watch(start_revision=1)) == change
 
 

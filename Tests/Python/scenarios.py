@@ -6,8 +6,10 @@ ROOST_INCIDENT_APP is the path of incidentapp, which stands for a Swift applicat
 
 import contextlib
 import os
+import select
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -63,8 +65,8 @@ class Site(contextlib.ExitStack):
             "ROOST_TLS_CA": options["ca"],
         }
 
-    def start(self, job, name, indexes=range(3)):
-        endpoints = ",".join(self.nodes.endpoints[index] for index in indexes)
+    def start(self, job, name, indexes=range(3), endpoints=None):
+        endpoints = endpoints or ",".join(self.nodes.endpoints[index] for index in indexes)
         program = subprocess.Popen(
             [*COMMANDS[self.kind](job), name],
             env={**self.environment, "ROOST_ENDPOINTS": endpoints},
@@ -81,6 +83,25 @@ class Site(contextlib.ExitStack):
 
     def await_registration(self, name):
         wait_until(lambda: self.client.list(name).entries, f"{self.kind} to register", 30)
+
+
+class Balancer:
+    """One address that relays new connections to `backend`, and leaves the open ones alone."""
+
+    def __init__(self, backend):
+        self.backend = backend
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
+        background(self.serve)
+
+    def serve(self):
+        while True:
+            background(self.relay, self.listener.accept()[0])
+
+    def relay(self, client):
+        with client, socket.create_connection(tuple(self.backend.split(":"))) as node:
+            while data := (source := select.select([client, node], [], [])[0][0]).recv(1 << 16):
+                (node if source is client else client).sendall(data)
 
 
 def read_line(program):
@@ -122,6 +143,36 @@ def check_lock_order(site):
         read_line(waiter)
 
 
+def check_one_address(site):
+    """Checks that programs behind a load balancer leave a member that is cut off or slow."""
+    for fault in "cut", "slow":
+        name, leader = f"app/{fault}", site.nodes.leader()
+        victim = (leader + 1) % 3
+        balancer = Balancer(site.nodes.endpoints[victim])
+        site.client.put(f"{name}/key", "before")
+        follower = site.start("follow", name, endpoints=balancer.address)
+        service = site.start("register", f"app/on-{fault}", endpoints=balancer.address)
+        assert (read_line(follower), read_line(service)) == ("before", "ready")
+        # A mirror opens its stream after it has listed the keys.
+        site.client.put(f"{name}/key", "watching")
+        assert read_line(follower) == "watching"
+        balancer.backend = site.nodes.endpoints[leader]
+        if fault == "cut":
+            site.nodes.isolate(victim)
+        else:
+            (site.nodes.home / f"faults{victim}").write_text("disk 1500\n")
+        time.sleep(1)
+        # The slow member keeps applying these entries, but needs far longer than the follower has.
+        for _ in range(120 if fault == "slow" else 0):
+            site.client.put("app/filler", bytes(1_000_000))
+        site.client.put(f"{name}/key", "after")
+        assert background(read_line, follower).result(15) == "after"
+        time.sleep(TTL)
+        site.await_registration(f"app/on-{fault}")
+        site.nodes.heal()
+        site.nodes.wait_until_ready()
+
+
 def check_restore(site):
     """Checks that a standby, a service, and a follower of a key outlast nodes without data."""
     site.client.put("app/config/key", "before")
@@ -157,7 +208,13 @@ def check_lost_majority(site):
 
 def run(kind):
     with Site(kind) as site:
-        for check in (check_registration, check_lock_order, check_restore, check_lost_majority):
+        for check in (
+            check_registration,
+            check_lock_order,
+            check_restore,
+            check_one_address,
+            check_lost_majority,
+        ):
             check(site)
 
 

@@ -11,7 +11,7 @@ import time
 
 # The time for which a connection attempt waits for a result that it can do without.
 _REFRESH_TIMEOUT = 0.05
-# The time for which an address that accepted no connection is tried last.
+# The time for which an address whose node has failed is tried last.
 _FAILURE_MEMORY = 10
 
 

@@ -39,6 +39,8 @@ STREAM_REPLY_TIME = 8
 _MIN_PATIENCE, MAX_PATIENCE = 0.25, 3
 # The time between the probes of a node whose reply is late.
 _PROBE_INTERVAL = 0.7
+# The time between two attempts to get away from a node that reports that it is stale.
+SEARCH_INTERVAL = 3
 # A node answers every request within this time, if only with an error.
 MAX_REPLY_TIME = 12
 # The size above which a request may take a while to arrive.
@@ -194,6 +196,7 @@ class Transport:
         self._resolvers = {host: Resolver(host) for host, port in self.addresses if port}
         self._pid = os.getpid()
         self._trusts_clock = True
+        self._left_stale_node_at = -math.inf
 
     def close(self) -> None:
         for index in range(len(self.addresses)):
@@ -257,6 +260,16 @@ class Transport:
         ready = (other for other in self._others(index) if self._was_just_ready(other))
         self.preferred = successor = next(ready, (index + 1) % len(self.addresses))
         return successor
+
+    def find_better_node(self, index: int, sock: socket.socket) -> bool:
+        """Prefers a node that is ready to the stale one on a socket, if there is one."""
+        self._avoid(index, sock)
+        timeout = max(self._patience, _PROBE_INTERVAL)
+        for node in [*self._others(index), index]:
+            if self._probe(node, "/readyz", math.inf, timeout)[0] < 500:
+                self.preferred, self._ready_at[node] = node, now()
+                return True
+        return False
 
     def attempt(self, index: int, request: Request) -> JSON:
         """Sends a request to one node. An error's outcome describes only this attempt."""
@@ -334,14 +347,31 @@ class Transport:
             # If the node's host has failed, each idle connection would cost another timeout.
             self._close_idle(index)
             raise self.network_error(index, cause, is_sent) from cause
-        if response.status >= 500:
-            # Behind a load balancer, only a new connection can reach another node.
-            self._close_idle(index)
-        if is_sent and not response.will_close and response.status < 500:
+        must_leave = response.status >= 500
+        if response.getheader("Roost-Stale") and now() > self._left_stale_node_at + SEARCH_INTERVAL:
+            must_leave, self._left_stale_node_at = True, now()
+        if must_leave:
+            self._avoid(index, sock)
+        if is_sent and not response.will_close and not must_leave:
             self._idle[index].append(sock)
         else:
             sock.close()
         return response.status, body
+
+    def _avoid(self, index: int, sock: socket.socket) -> None:
+        """Makes the next request use a new connection, which may reach another node."""
+        self._close_idle(index)
+        if resolver := self._resolvers.get(self.addresses[index].host):
+            # A connection that was reset no longer has a peer.
+            with contextlib.suppress(OSError):
+                resolver.did_fail(sock.getpeername()[0])
+
+    def _probe(self, index: int, path: str, deadline: float, timeout: float) -> tuple[int, bytes]:
+        with contextlib.suppress(Error):
+            if now() < deadline:
+                probe = Request("GET", path, deadline=deadline, patience=timeout)
+                return self._exchange(index, probe, True)
+        return 503, b""
 
     def _find_problem(
         self, index: int, request: Request, silence: float, timeout: float
@@ -349,13 +379,9 @@ class Transport:
         """Returns the reason to leave a node whose reply is late, if there is one."""
 
         def passes(node: int, path: str) -> bool:
-            probe = Request("GET", path, deadline=request.deadline, patience=timeout)
-            with contextlib.suppress(Error):
-                if now() < request.deadline:
-                    status, body = self._exchange(node, probe, True)
-                    # A probe that a proxy or a connection limit rejects is no reason to leave.
-                    return status < 500 or node == index and b"tooManyConnections" in body
-            return False
+            status, body = self._probe(node, path, request.deadline, timeout)
+            # A probe that a proxy or a connection limit rejects is no reason to leave.
+            return status < 500 or node == index and b"tooManyConnections" in body
 
         def is_ready(node: int) -> bool:
             if self._was_just_ready(node):

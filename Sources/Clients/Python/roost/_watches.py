@@ -8,14 +8,25 @@ import os
 import threading
 import time
 from collections.abc import Generator, ItemsView, Iterator, Mapping, ValuesView
+from typing import Optional
 
 from ._errors import Error, Unavailable, response_error
 from ._transactions import Op, run_transaction
-from ._transport import NETWORK_ERRORS, STREAM_REPLY_TIME, Request, Transport, jitter, logger
+from ._transport import (
+    NETWORK_ERRORS,
+    SEARCH_INTERVAL,
+    STREAM_REPLY_TIME,
+    Request,
+    Transport,
+    jitter,
+    logger,
+    now,
+)
 from ._values import JSON, Change, Data, Entry, Listing, decode, decode_entries, to_bytes, url
 
-# Some changes, and the revision through which all changes have been delivered.
-Batch = tuple[list[Change], int]
+# Some changes, the revision through which all changes have been delivered, and the reason why
+# that revision may be an old one.
+Batch = tuple[list[Change], int, Optional[Error]]
 
 
 def list_keys(transport: Transport, prefix: bytes) -> Listing:
@@ -43,7 +54,7 @@ def revision_request(prefix: bytes) -> Request:
 
 
 def _stream(transport: Transport, prefix: bytes, index: int, start: int) -> Iterator[Batch]:
-    """Yields a node's changes, and raises `Error` once the stream fails."""
+    """Yields a node's changes, and raises `Error` once the stream fails or another is better."""
     path = url("watch", prefix=prefix, startRevision=start)
     request = Request("GET", path, reply_time=STREAM_REPLY_TIME)
     try:
@@ -53,7 +64,13 @@ def _stream(transport: Transport, prefix: bytes, index: int, start: int) -> Iter
                 response.begin()
                 if response.status != 200:
                     raise response_error(response.status, json.loads(response.read()))
-                yield from _parse(response)
+                next_search = now()
+                for changes, revision, problem in _parse(response):
+                    yield changes, revision, problem
+                    if problem and now() >= next_search:
+                        if transport.find_better_node(index, sock):
+                            raise problem
+                        next_search = now() + SEARCH_INTERVAL
         raise ConnectionError("the watch ended")
     except NETWORK_ERRORS as cause:
         raise transport.network_error(index, cause) from cause
@@ -65,10 +82,16 @@ def _stream(transport: Transport, prefix: bytes, index: int, start: int) -> Iter
 def _parse(response: http.client.HTTPResponse) -> Iterator[Batch]:
     # A revision that is cut off is sent again in full, so hold it until its ID arrives.
     changes: list[Change] = []
+    problem = None
     while (line := response.readline()).endswith(b"\n"):
         if line.startswith(b"id: "):
-            yield changes, int(line[4:])
+            yield changes, int(line[4:]), problem
             changes = []
+        elif line == b": stale\n":
+            problem = Unavailable("replicaTooStale", "node is cut off or too far behind the leader")
+            logger.warning("a watch is stale: %s", problem)
+        elif line == b": current\n":
+            problem = None
         elif line.startswith(b"data: "):
             data = json.loads(line[6:])
             if "error" in data:
@@ -83,7 +106,7 @@ def watch(transport: Transport, prefix: bytes, start: int) -> Generator[Change, 
     while True:
         headers = transport.credentials.headers()
         try:
-            for changes, revision in _stream(transport, prefix, index, start):
+            for changes, revision, _ in _stream(transport, prefix, index, start):
                 start = max(start, revision + 1)
                 untrusted.clear()
                 yield from changes
@@ -187,11 +210,13 @@ class Mirror(Mapping[bytes, Entry]):
                 if self.error:
                     self._replace(list_keys(self._transport, self._prefix))
                 index, start = self._transport.preferred, self._revision + 1
-                for batch in _stream(self._transport, self._prefix, index, start):
+                for changes, revision, problem in _stream(
+                    self._transport, self._prefix, index, start
+                ):
                     if self._closed.is_set():
                         return
-                    self._apply(*batch)
-                    self.error, delay = None, 0
+                    self._apply(changes, revision)
+                    self.error, delay = problem, 0
             except Error as error:
                 if self._closed.is_set():
                     return

@@ -17,6 +17,8 @@ struct WatchStream: HTTPExchange {
   private var eventByteCount = 0
   /// Whether a request has failed for lack of a leader, after which the timer repeats it.
   private var isWaitingForLeader = false
+  /// Whether the client was last told that the node is stale.
+  private var isStale = false
 
   var hasPendingWork: Bool { current != nil || !queuedEvents.isEmpty }
   var heldByteCount: Int {
@@ -73,7 +75,7 @@ struct WatchStream: HTTPExchange {
       return
     }
     guard case .watching(let startRevision) = try Reply(reply) else { throw .unexpectedReply }
-    beginStreamIfNeeded(&turn)
+    prepareStream(&turn)
     // Send an initial ID so that a client can resume even if it disconnects before the first
     // change.
     let lastRevision = startRevision.rawValue - min(startRevision.rawValue, 1)
@@ -94,7 +96,7 @@ struct WatchStream: HTTPExchange {
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
     guard session == 0 else { return }
-    beginStreamIfNeeded(&turn)
+    prepareStream(&turn)
     queuedEvents.append(event.copied())
     eventByteCount += event.count
     try resume(&turn)
@@ -123,11 +125,15 @@ struct WatchStream: HTTPExchange {
     }
   }
 
-  /// Starts the event stream on the watch's reply or first event, whichever arrives first.
-  private func beginStreamIfNeeded(_ turn: inout HTTPTurn) {
-    guard turn.responseState == .waiting else { return }
-    turn.beginEventStream()
-    turn.timerDeadline = .distantFuture
+  /// Starts the stream on the watch's reply or first event, and reports a change in the node's lag.
+  private mutating func prepareStream(_ turn: inout HTTPTurn) {
+    if turn.responseState == .waiting {
+      turn.beginEventStream()
+      turn.timerDeadline = .distantFuture
+    }
+    guard turn.isNodeStale != isStale, turn.responseState == .streaming else { return }
+    isStale.toggle()
+    turn.send(HTTPBody(Array((isStale ? ": stale\n\n" : ": current\n\n").utf8)))
   }
 
   private static func send(changeAt index: Int, of event: WatchEvent, _ turn: inout HTTPTurn) {

@@ -142,9 +142,14 @@ package struct HTTPTurn: Sendable {
     unsentBody.isEmpty && !outbox.isFull && !context.budget.isExhausted
   }
 
+  /// Whether the node is so far behind that its clients should look for a better one.
+  var isNodeStale: Bool { context.node.lag > 3_000_000_000 }
+
   package mutating func respond(_ response: HTTPResponse) {
     precondition(responseState == .waiting, "response has already started")
     responseState = .complete
+    var response = response
+    if isNodeStale { response.headers.append(.init("Roost-Stale", "true")) }
     outbox.append { [head] bytes in
       response.encodeFixedLength(into: &bytes, isPersistent: head.isPersistent)
     }
