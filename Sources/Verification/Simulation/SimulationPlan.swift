@@ -358,7 +358,7 @@ package struct SimulationPlan: Sendable {
       client.thinkTime = 1_000_000...thinkTime
       client.timeout = random.draw(from: 500...8000) * Self.millisecond
       client.sessionTTL = random.draw(from: 500...15_000) * Self.millisecond
-      client.usesSingleEndpoint = random.chance(1, in: 6)
+      client.route = random.choose(from: [.oneNode, .name, .balancer, .list, .list, .list])
       client.watchCount = random.chance(1, in: 2) ? Int(random.below(3)) : 0
       return client
     }
@@ -417,14 +417,26 @@ package struct NodeTuning: Sendable {
 
 /// The configuration of a simulated native client.
 package struct ClientPlan: Equatable, Sendable {
+  /// The way in which a client reaches the cluster.
+  package enum Route: CaseIterable, Sendable {
+    case list
+    /// One node, which forwards writes to the leader.
+    case oneNode
+    /// One address, at which each new connection reaches the next node.
+    case name
+    /// Like a name, but new connections avoid the unhealthy nodes.
+    case balancer
+  }
+
   package var hasSession: Bool
   /// The number of concurrent calls.
   package var concurrency = 2
   package var thinkTime: ClosedRange<UInt64> = 1_000_000...50_000_000
   package var timeout: UInt64 = 4_000_000_000
   package var sessionTTL: UInt64 = 10_000_000_000
-  /// Whether the client sends all requests to one node, which forwards them to the leader.
-  package var usesSingleEndpoint = false
+  package var route = Route.list
+  /// Whether the client only writes and watches, and starts each incident on the impaired member.
+  package var isSteadyWriter = false
   /// The number of watches to start.
   package var watchCount = 0
 }

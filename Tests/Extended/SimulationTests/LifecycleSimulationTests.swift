@@ -164,7 +164,7 @@ import Testing
       plan.workload.locks = 40
       for index in plan.clients.indices {
         plan.clients[index].hasSession = index > 0
-        plan.clients[index].usesSingleEndpoint = true
+        plan.clients[index].route = .oneNode
       }
       plan.diskLatency.background = 20_000_000...60_000_000
       plan.faults = [Fault(time: 2_000_000_000, action: .diskLoss(node: 1, downtime: 1_000_000))]
@@ -277,7 +277,7 @@ import Testing
       let plan = SimulationPlan(seed: seed)
       let baseline = SimulationPlan(seed: seed, includesLifecycle: false)
       #expect(plan.faults == baseline.faults)
-      #expect(plan.clients == baseline.clients)
+      #expect(plan.clients.filter { !$0.isSteadyWriter } == baseline.clients)
       #expect(baseline.lifecycle == LifecyclePlan())
     }
   }

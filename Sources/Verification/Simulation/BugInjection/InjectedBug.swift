@@ -33,7 +33,12 @@ package enum InjectedBug: Equatable, Sendable {
   }
 
   /// Whether the cluster stays available despite the bug, so that only an incident reveals it.
-  package var affectsOnlyClients: Bool { self == .replica(.stuckNodeKeepsClients) }
+  package var affectsOnlyClients: Bool {
+    [
+      .replica(.stuckNodeKeepsClients), .replica(.stuckNodeForwardsWrites),
+      .client(.keepsConnectionToStaleNode),
+    ].contains(self)
+  }
 
   /// Whether this build supports bug injection.
   package static var canInject: Bool {
@@ -132,4 +137,6 @@ package enum ClientBug: String, CaseIterable, Sendable {
   case retryWithNewIdentity
   /// Acknowledges all earlier replies, including those that haven't arrived.
   case acknowledgeUnreceivedReplies
+  /// Leaves a node only for another endpoint, even if one address stands for the whole cluster.
+  case keepsConnectionToStaleNode
 }

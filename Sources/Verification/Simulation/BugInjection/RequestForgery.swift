@@ -23,6 +23,7 @@ enum RequestForgery {
         case .retryWithNewIdentity:
           if wasSent(header.correlationID) { body = withNewIdentity(body) }
         case .acknowledgeUnreceivedReplies: body = acknowledgingAllReplies(body)
+        case .keepsConnectionToStaleNode: break
         }
       }
       output.appendFrame(header.kind, correlationID: header.correlationID) { $0 += body }

@@ -97,6 +97,8 @@ extension SimulatedCluster {
       node.wasDamagedByProcedure = true
       faults.perform(.bitRot(node: node.index, seed: operatorRandom.next(), downtime: downtime))
     case .partition: network.partition([node.index], from: Array(nodes.indices), by: 1)
+    case .saturatedLink: network.saturate(node.index, from: nodes.indices)
+    case .slowDisk: node.disk.latency.write = 1_500_000_000...1_900_000_000
     case .frozen: node.pausedUntil = now + 3600 * SimulationPlan.second
     case .divergence:
       // The leader repairs a diverged member right away, so fetch the report without delay.
@@ -128,6 +130,8 @@ extension SimulatedCluster {
     case .fullDisk: node.disk.capacity = nil
     case .stalledDisk: node.disk.resume()
     case .partition: network.partition([node.index], from: Array(nodes.indices), by: -1)
+    case .saturatedLink: network.saturate(node.index, from: 0..<0)
+    case .slowDisk: node.disk.latency = node.baselineLatency
     case .frozen: node.pausedUntil = now
     case .divergence:
       wait(for: "the state of node \(node.id) to be repaired") {

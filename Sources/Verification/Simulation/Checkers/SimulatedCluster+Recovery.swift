@@ -74,14 +74,22 @@ extension SimulatedCluster {
     // A client has time for one silent member, so a call that an earlier procedure lost must end.
     if plan.lifecycle.procedures.count > 1 { run(for: EtcdClientDriver.responseTimeout) }
     let usedNodes = textDrivers.map { nodes[$0.client.node] }
-    let impaired = operatorRandom.choose(from: usedNodes + [randomNode()])
+    var impaired = operatorRandom.choose(from: usedNodes + [randomNode()])
+    if impairment.isSlow, impaired.index == leader {
+      impaired = nodes[(impaired.index + 1) % nodes.count]
+    }
+    for client in clients where client.plan.isSteadyWriter {
+      nativeDriver.restart(client: client.index, on: impaired.index)
+    }
+    run(for: SimulationPlan.second)
     // The operator would otherwise replace a member that lost its data.
     isReconcilingMembership = false
+    hasSlowMember = impairment.isSlow
     impair(impaired, with: impairment, OperatorClient(of: self))
     let start = now
     let changeCount = checker.record.changes.count
     let watchCount = watches.count
-    run(for: Self.incidentTime)
+    for _ in 0..<2 { checkNativeClients(for: Self.incidentTime / 2, on: impaired) }
     for watch in watches[..<watchCount] where isLagging(watch, amongFirst: changeCount) {
       guard report.passed, recovery[watch.client].isOverdue(since: start, at: now) else { continue }
       reportStuck(watch.client, "has a watch that lacks changes from \(formatTimestamp(start))")
@@ -89,6 +97,43 @@ extension SimulatedCluster {
     if !healthyMajority.isEmpty, !healthyMajority.contains(impaired.index) { hit(.incidentEndured) }
     repair(impaired, from: impairment)
     isReconcilingMembership = true
+    if hasSlowMember { waitUntilStable() }
+    hasSlowMember = false
+  }
+
+  /// Runs for a while, and checks that no native client takes an impaired member for a current one.
+  private func checkNativeClients(for duration: UInt64, on impaired: SimulatedNode) {
+    let start = now
+    let (changeCount, watchCount) = (checker.record.changes.count, watches.count)
+    let (applied, committed) = (impaired.status?.applied, checker.commitIndex)
+    let writer = OperatorClient(of: self, endpoints: nodes.indices.filter { $0 != impaired.index })
+    while hasSlowMember, report.passed, now < start + duration {
+      writer.put("filler", byteCount: 200)
+      run(for: 15 * SimulationPlan.millisecond)
+    }
+    run(until: max(now, start + duration))
+    for watch in watches[..<watchCount] where report.passed && watch.client < clients.count {
+      guard watch.isStarted, isLagging(watch, amongFirst: changeCount) else { continue }
+      let problem = "has a watch that lacks changes from \(formatTimestamp(start))"
+      if recovery[watch.client].isOverdue(since: start, at: now) {
+        reportStuck(watch.client, problem)
+      } else if !watch.isInterrupted {
+        reportViolation("watch", "client \(watch.client + 1) \(problem), but calls it current")
+      }
+    }
+    guard let applied, applied < committed, applied == impaired.status?.applied else { return }
+    checkNoWrites(through: impaired, since: start + duration / 2)
+  }
+
+  /// Checks that a member that applies nothing doesn't keep its clients' sessions alive.
+  private func checkNoWrites(through stuck: SimulatedNode, since start: UInt64) {
+    for call in history where call.startedAt >= start && call.client < clients.count {
+      let client = clients[call.client]
+      guard client.plan.route == .oneNode, client.lastDialedNode == stuck.index,
+        case .command(.operation) = call.kind, case .written? = call.reply
+      else { continue }
+      return reportViolation("stuck node", "node \(stuck.id) forwarded a write: \(call)")
+    }
   }
 
   private func reportStuck(_ client: Int, _ problem: String) {
@@ -100,8 +145,10 @@ extension SimulatedCluster {
   }
 
   private func canReachMajority(client index: Int) -> Bool {
+    // The clients of the other protocols stay on a member that is slow, but not stuck.
+    if hasSlowMember, index >= clients.count { return false }
     var endpoints = healthyMajority
-    if index < clients.count {
+    if index < clients.count, clients[index].plan.route == .oneNode {
       let addresses = clients[index].machine.endpoints.map(\.address)
       endpoints.removeAll { !addresses.contains("\($0)") }
     }

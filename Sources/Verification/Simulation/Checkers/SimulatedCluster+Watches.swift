@@ -17,6 +17,8 @@ struct RecordedWatch {
   /// The index in the change record at which to search for the next expected change.
   var nextIndex = 0
   var isFinished = false
+  /// Whether the client has told the application that the watch is stale.
+  var isInterrupted = false
 
   func matches(_ change: WatchEvent.Change) -> Bool {
     guard request.range.contains(change.entry.key) else { return false }

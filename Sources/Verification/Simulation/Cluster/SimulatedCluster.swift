@@ -68,6 +68,8 @@ package final class SimulatedCluster {
   var recovery: [RecoveryChecker] = []
   /// The healthy voters as of the last check of the clients' recovery, if they were a majority.
   var healthyMajority: [Int] = []
+  /// Whether an incident keeps a member behind, although it makes progress.
+  var hasSlowMember = false
   var expirations = ExpirationChecker()
   /// Whether clients are still issuing new calls.
   var isWorkloadRunning = true
@@ -139,7 +141,7 @@ package final class SimulatedCluster {
       isReconcilingMembership = false
     }
     for index in 0..<plan.nodeCount { addNode(index, random.split()) }
-    recovery = plan.clients.map { _ in NativeClientDriver.recoveryChecker }
+    recovery = plan.clients.map { NativeClientDriver.recoveryChecker(for: $0.route) }
     for index in plan.clients.indices {
       if let client = origin?.clients.first(where: { $0.index == index }) {
         nativeDriver.adopt(client)

@@ -66,7 +66,7 @@ extension SimulationPlan {
       clients[index].concurrency = Int(random.draw(from: 1...3))
       clients[index].thinkTime = 0...random.draw(from: 100...500) * Self.millisecond
       clients[index].sessionTTL = random.draw(from: 1000...6000) * Self.millisecond
-      clients[index].usesSingleEndpoint = random.chance(1, in: 2)
+      clients[index].route = random.chance(1, in: 2) ? .oneNode : .list
       clients[index].watchCount = Int(random.below(2))
     }
     workload.randomize(&random)

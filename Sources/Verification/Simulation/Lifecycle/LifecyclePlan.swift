@@ -64,9 +64,15 @@ package struct LifecyclePlan: Equatable, Sendable {
   /// A condition of one member that clients and the health report must take into account.
   package enum Impairment: CaseIterable, Sendable {
     case healthy, fullDisk, stalledDisk, lostData, corruptLog, divergence, partition, frozen
+    /// A follower that keeps applying entries, but more slowly than the cluster writes them.
+    case saturatedLink, slowDisk
 
     /// The impairments that the cluster doesn't repair by itself.
-    package static let lasting: [Self] = [.fullDisk, .stalledDisk, .lostData, .partition, .frozen]
+    package static let lasting: [Self] = [
+      .fullDisk, .stalledDisk, .lostData, .partition, .frozen, .saturatedLink, .slowDisk,
+    ]
+
+    var isSlow: Bool { self == .saturatedLink || self == .slowDisk }
   }
 
   /// The data from which a new cluster is created.
@@ -114,7 +120,9 @@ extension SimulationPlan {
     var procedureRandom = random.split()
     let candidates: [LifecyclePlan.Procedure] = [
       .upgrade, .replaceMember,
-      .probeHealth(procedureRandom.choose(from: LifecyclePlan.Impairment.allCases)),
+      .probeHealth(
+        procedureRandom.choose(from: LifecyclePlan.Impairment.allCases.filter { !$0.isSlow })
+      ),
       .fillQuota, .damageFiles,
     ]
     for procedure in candidates where procedureRandom.chance(1, in: 6) {
@@ -141,12 +149,19 @@ extension SimulationPlan {
   /// Whether the clients must endure a member with a full disk.
   package var hasDiskIncident: Bool { lifecycle.procedures.contains(.incident(.fullDisk)) }
 
-  /// Adds an incident, and a client for each protocol that has none.
+  /// Adds an incident, a steady writer for each route, and a client for each protocol that has none.
   package mutating func addIncident(_ impairment: LifecyclePlan.Impairment) {
     lifecycle.procedures.append(.incident(impairment))
     // At one entry per round trip, the member would need longer to catch up than its clients have.
     settings.inFlightMessageLimit = RaftConfiguration().inFlightMessageLimit
     settings.inFlightByteLimit = RaftConfiguration().inFlightByteLimit
+    for route in ClientPlan.Route.allCases {
+      var client = ClientPlan(hasSession: true, concurrency: 1, route: route, watchCount: 1)
+      client.thinkTime = 150 * Self.millisecond...190 * Self.millisecond
+      client.isSteadyWriter = true
+      // The first client is the operator, and the last one may be the guest.
+      clients.insert(client, at: 1)
+    }
     for behavior in [HTTPClientPlan.Behavior.requests, .watches, .locks, .etcd]
     where !httpClients.contains(where: { $0.behavior == behavior }) {
       var client = HTTPClientPlan(behavior)

@@ -11,6 +11,9 @@ struct SimulatedNetwork {
     var isCorrupted: Bool
   }
 
+  /// The bytes per second of a saturated link, which is about twice what heartbeats need.
+  private static let saturatedBandwidth: UInt64 = 4000
+
   let hostCount: Int
   var conditions: NetworkConditions
   /// Temporary overrides of `conditions`.
@@ -26,6 +29,7 @@ struct SimulatedNetwork {
   private var extraDelays: [UInt64]
   /// The arrival time of the last packet on each directed link.
   private var lastArrival: [UInt64]
+  private var saturatedLinks = (from: 0..<0, to: 0)
 
   init(hostCount: Int, conditions: NetworkConditions, random: SplitMix64) {
     self.hostCount = hostCount
@@ -56,6 +60,13 @@ struct SimulatedNetwork {
     extraDelays[linkIndex] = UInt64(Int64(extraDelays[linkIndex]) + delta)
   }
 
+  /// Limits the bandwidth from some hosts to another one, and lifts any earlier such limit.
+  mutating func saturate(_ host: Int, from others: Range<Int>) { saturatedLinks = (others, host) }
+
+  private func isSaturated(from: Int, to: Int) -> Bool {
+    saturatedLinks.to == to && saturatedLinks.from.contains(from)
+  }
+
   /// Blocks all links between two groups of hosts if `delta` is 1, or unblocks them if it is -1.
   mutating func partition(_ side: [Int], from others: [Int], by delta: Int) {
     for host in side {
@@ -78,6 +89,7 @@ struct SimulatedNetwork {
   func isLinkHealthy(_ host: Int, _ other: Int) -> Bool {
     overrides.isEmpty && !isBlocked(from: host, to: other) && !isBlocked(from: other, to: host)
       && !isRefused(from: host, to: other) && !isRefused(from: other, to: host)
+      && !isSaturated(from: host, to: other) && !isSaturated(from: other, to: host)
       && extraDelays[host * hostCount + other] == 0 && extraDelays[other * hostCount + host] == 0
   }
 
@@ -120,7 +132,8 @@ struct SimulatedNetwork {
   var spareHost: Int { hostCount - 1 }
 
   private func bandwidth(from: Int, to: Int) -> UInt64? {
-    max(from, to) == spareHost ? nil : currentConditions.bandwidth
+    if isSaturated(from: from, to: to) { return Self.saturatedBandwidth }
+    return max(from, to) == spareHost ? nil : currentConditions.bandwidth
   }
 
   /// Returns the most that a stream delivers at once, which takes about 20 ms on a slow link.

@@ -5,11 +5,13 @@ import RoostWire
 
 /// Runs the workload on production client state machines, over the native protocol.
 final class NativeClientDriver: ClientDriver {
-  /// The checker of a native client, which leaves a node after three seconds without a leader.
-  static let recoveryChecker = RecoveryChecker(
-    protocolName: "native",
-    attemptTimeout: 3 * SimulationPlan.second
-  )
+  /// Returns the checker of a native client, which leaves a node that is three seconds behind.
+  ///
+  /// After a long outage, a client with one address tries a new connection only every five seconds.
+  static func recoveryChecker(for route: ClientPlan.Route) -> RecoveryChecker {
+    let seconds: UInt64 = route == .name || route == .balancer ? 6 : 3
+    return RecoveryChecker(protocolName: "native", attemptTimeout: seconds * SimulationPlan.second)
+  }
 
   private unowned let cluster: SimulatedCluster
   private(set) var clients: [SimulatedClient] = []
@@ -66,9 +68,9 @@ final class NativeClientDriver: ClientDriver {
   }
 
   /// Returns a client's endpoint addresses, which are node indexes formatted as strings.
-  private func endpoints(of client: Int) -> [String] {
-    let addresses = (0..<plan.nodeCount).map { "\(($0 + client) % plan.nodeCount)" }
-    return plan.clients[client].usesSingleEndpoint ? [addresses[0]] : addresses
+  private func endpoints(of client: Int, startingAt node: Int? = nil) -> [String] {
+    let addresses = (0..<plan.nodeCount).map { "\(($0 + (node ?? client)) % plan.nodeCount)" }
+    return plan.clients[client].route == .list ? addresses : [addresses[0]]
   }
 
   private func hostIndex(of client: Int) -> Int { plan.nodeCount + client }
@@ -99,11 +101,7 @@ final class NativeClientDriver: ClientDriver {
     retryRejectedWatches(of: client)
     let kind =
       cluster.operatorCall(client) ?? client.takeFollowUpCall(lane: lane)
-      ?? plan.workload.randomCall(
-        &workloadRandom,
-        uniqueID: cluster.nextValueID,
-        for: client
-      )
+      ?? randomCall(for: client)
     var call = RecordedCall(client: client.index, kind: kind, startedAt: now)
     call.knownRevision = client.highestRevision
     call.isAbandoned =
@@ -119,6 +117,19 @@ final class NativeClientDriver: ClientDriver {
       client.cancellations.append((id, client.random.below(1 << client.random.below(5))))
     }
     performEffects(client)
+  }
+
+  private func randomCall(for client: SimulatedClient) -> CallKind {
+    func draw() -> CallKind {
+      plan.workload.randomCall(&workloadRandom, uniqueID: cluster.nextValueID, for: client)
+    }
+    // A workload may have no operations at all.
+    for _ in 0..<(client.plan.isSteadyWriter ? 50 : 0) {
+      if case .command(.operation(let operation)) = draw() {
+        return .command(.operation(operation))
+      }
+    }
+    return draw()
   }
 
   func tick(_ client: SimulatedClient) {
@@ -160,12 +171,12 @@ final class NativeClientDriver: ClientDriver {
   }
 
   /// Kills a client process and starts a replacement.
-  func restart(client index: Int) {
+  func restart(client index: Int, on node: Int? = nil) {
     let client = clients[index]
     cluster.trace("client \(client.index + 1)", "crashed")
     if !client.calls.isEmpty { cluster.hit(.clientDied) }
     for link in client.connections.keys.sorted() { close(link, of: client) }
-    client.restart(endpoints: endpoints(of: client.index))
+    client.restart(endpoints: endpoints(of: client.index, startingAt: node))
     cluster.logIn(client)
     startLanes(of: client)
     startWatches(of: client)
@@ -174,13 +185,25 @@ final class NativeClientDriver: ClientDriver {
   // MARK: Connections
 
   private func dial(_ client: SimulatedClient, _ link: UInt64, _ endpoint: Int) {
-    let node = Int(client.machine.endpoints[endpoint].address) ?? 0
+    let node = nextNode(of: client) ?? Int(client.machine.endpoints[endpoint].address) ?? 0
+    client.lastDialedNode = node
     let end = SimulatedConnection.End(
       host: hostIndex(of: client.index),
       generation: UInt64(client.generation),
       token: link
     )
     client.connections[link] = cluster.open(from: end, to: node)
+  }
+
+  /// Returns the node that a new connection reaches, or `nil` if the endpoint determines it.
+  private func nextNode(of client: SimulatedClient) -> Int? {
+    guard let last = client.lastDialedNode else { return nil }
+    let order = (1...plan.nodeCount).map { (last + $0) % plan.nodeCount }
+    switch client.plan.route {
+    case .list, .oneNode: return nil
+    case .name: return order.first
+    case .balancer: return order.first(where: cluster.healthyMajority.contains) ?? order.first
+    }
   }
 
   /// Returns the client that opened `connection`, or `nil` if that client has closed it.
@@ -368,7 +391,7 @@ final class NativeClientDriver: ClientDriver {
     _ client: SimulatedClient
   ) {
     switch update {
-    case .interruption: break
+    case .interruption(let reason): cluster.watches[index].isInterrupted = reason != nil
     case .started(let startRevision):
       if let violation = cluster.watches[index].didStart(
         at: startRevision,

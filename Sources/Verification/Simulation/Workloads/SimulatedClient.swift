@@ -15,6 +15,8 @@ final class SimulatedClient {
   var random: SplitMix64
   var effects = ClientEffects()
   var connections: [UInt64: SimulatedConnection] = [:]
+  /// The node of the process's latest connection, if any.
+  var lastDialedNode: Int?
   /// The in-flight calls.
   var calls: [CallID: (historyIndex: Int, lane: Int)] = [:]
   /// The calls to cancel, each with the number of the machine's inputs that precede that.
@@ -56,6 +58,7 @@ final class SimulatedClient {
     if self.plan.hasSession {
       settings.identity = .session(ttl: .nanoseconds(self.plan.sessionTTL))
     }
+    settings.opensSpareConnections = plan.bug != .client(.keepsConnectionToStaleNode)
     settings.label = Array("client \(index + 1)".utf8)
     machine = ClientMachine(endpoints: endpoints, settings: settings, random: self.random.split())
   }
@@ -68,6 +71,7 @@ final class SimulatedClient {
     ownedLocks = [:]
     watches = [:]
     connections = [:]
+    lastDialedNode = nil
     effects = ClientEffects()
     nextTick = .max
     followUpCalls = [:]
