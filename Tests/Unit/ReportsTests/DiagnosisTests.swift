@@ -88,6 +88,9 @@ import Testing
       "A majority fails": (Diagnosis(isolated), .noLeader, "Restart the missing voters"),
       "The network is partitioned": (Diagnosis(isolated), .noLeader, "RECOVERY.md"),
       "The leader's disk stalls": (diagnose(.lagging), .memberLagging, "check its disk"),
+      "A follower's disk or link can't keep up": (
+        diagnose { $0[1].members[2].fault = .lagging }, .memberLagging, "check its disk"
+      ),
       "A minority of the disks is full": (diagnose(.diskFull), .memberDiskFull, "enlarge the disk"),
       "A majority of the disks is full": (
         diagnose(.diskFull, on: [0, 1]), .memberDiskFull, "Delete keys"
