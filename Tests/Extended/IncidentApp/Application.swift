@@ -10,11 +10,15 @@ struct Application: Sendable {
   /// Short, so that an incident almost always finds a lock or a job in use.
   private static let requestInterval = Duration.milliseconds(50)
   private static let workDuration = Duration.milliseconds(1000)
+  /// Short enough that the connection is never idle.
+  private static let writeInterval = Duration.milliseconds(300)
 
   let cluster: ClusterClient
   let role: String
+  /// Separates the keys of applications that have the same role.
+  let name: String
 
-  private var space: some Keyspace { cluster.namespace(Key("app/swift-\(role)")) }
+  private var space: some Keyspace { cluster.namespace(Key("app/\(name)")) }
 
   func run() async throws {
     switch role {
@@ -22,6 +26,7 @@ struct Application: Sendable {
     case "election": try await lead()
     case "queue": try await processJobs()
     case "mirror": try await followClock()
+    case "writer": try await writeAndFollowClock()
     default: fatalError("unknown role '\(role)'")
     }
   }
@@ -80,6 +85,16 @@ struct Application: Sendable {
     let clock = try await cluster.namespace("app/clock").mirror(as: String.self)
     for await _ in clock.updates {
       if let entry = clock["now"] { print(entry.value) }
+    }
+  }
+
+  /// Prints the mirror's value after each write, so that a write alone doesn't count as progress.
+  private func writeAndFollowClock() async throws {
+    let clock = try await cluster.namespace("app/clock").mirror(as: String.self)
+    while true {
+      let didWrite = await request { try await space.put("result", "done") }
+      if didWrite, let entry = clock["now"] { print(entry.value) }
+      try await Task.sleep(for: Self.writeInterval)
     }
   }
 

@@ -1,7 +1,7 @@
 // The Swift applications of the incidents stage (Tests/Interop/incidents). They use only public
 // API, and read the client's settings from the environment.
 //
-// usage: incidentapp lock|election|queue|mirror
+// usage: incidentapp lock|election|queue|mirror|writer NAME
 //        incidentapp embedded ID CLUSTER ADDRESS TLS-DIRECTORY DATA-DIRECTORY
 //        incidentapp job put|hold|register|follow NAME
 //
@@ -53,7 +53,8 @@ if role == "job" {
   configuration.hooks.event = { print("client:", $0) }
   let node = role == "embedded" ? try await startNode(arguments) : nil
   let cluster = try node?.client(configuration) ?? ClusterClient(configuration)
-  let application = Application(cluster: cluster, role: role)
+  let name = node == nil ? arguments[0] : role
+  let application = Application(cluster: cluster, role: role, name: name)
   Task.detached {
     do { try await application.run() } catch { print("fatal", error) }
   }

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import psycopg2
 
-from deployment import AFFECTED, EMBEDDED, PASSWORD, USER, VOTERS
+from deployment import AFFECTED, EMBEDDED, PASSWORD, ROUTES, USER, VOTERS
 from node_processes import BIN, ROOT
 from trial import CLOCK_KEY, POLL_SECONDS
 
@@ -26,7 +26,7 @@ KVCTL = [BIN / "kvctl", "--timeout", "30s"]
 
 
 def swift(role):
-    return lambda app: app.follow(*SWIFT, role)
+    return lambda app: app.follow(*SWIFT, role, app.name)
 
 
 def python(*arguments):
@@ -56,6 +56,10 @@ def check_registration(app, command):
 
 def kvctl_put(app):
     check_registration(app, lambda key: [*KVCTL, "put", key, "address", "--", "sleep", "infinity"])
+
+
+def python_lock(app):
+    app.follow(*PYTHON, "python_lock", f"app/{app.name}")
 
 
 def python_registration(app):
@@ -92,7 +96,8 @@ def hand_over_lock(app, command, is_held, has_expired):
 
 def kvctl_lock(app):
     """Relies on kvctl to stop the job if the lock is lost."""
-    command = [*KVCTL, "lock", "app/kvctl-lock", "--", "sh", "-c", "echo held; exec sleep infinity"]
+    job = "echo held; exec sleep infinity"
+    command = [*KVCTL, "lock", f"app/{app.name}", "--", "sh", "-c", job]
     hand_over_lock(app, command, is_held=lambda _: True, has_expired=lambda status: status == 120)
 
 
@@ -213,20 +218,27 @@ class Client(NamedTuple):
     copies: int = 1
     # The host, if the client doesn't share one with the others.
     host: int | None = None
+    # The key in ROUTES, if this is one of Roost's own network clients. Other clients get the list.
+    route: str | None = None
+
+
+def on_every_route(name, run):
+    return {f"{name}@{route}": Client(run, route=route) for route in ROUTES}
 
 
 CLIENTS = {
-    "swift-lock": Client(swift("lock")),
-    "swift-election": Client(swift("election")),
-    "swift-queue": Client(swift("queue")),
-    "swift-mirror": Client(swift("mirror")),
+    **on_every_route("swift-lock", swift("lock")),
+    **on_every_route("swift-election", swift("election")),
+    **on_every_route("swift-queue", swift("queue")),
+    **on_every_route("swift-mirror", swift("mirror")),
+    **on_every_route("swift-writer", swift("writer")),
     "embedded": Client(embedded, host=EMBEDDED),
-    "kvctl-lock": Client(kvctl_lock),
-    "kvctl-put": Client(kvctl_put),
-    "kvctl-watch": Client(kvctl_watch),
-    "python-lock": Client(python("python_lock")),
-    "python-registration": Client(python_registration),
-    "python-mirror": Client(python("python_mirror", CLOCK_KEY)),
+    **on_every_route("kvctl-lock", kvctl_lock),
+    **on_every_route("kvctl-put", kvctl_put),
+    **on_every_route("kvctl-watch", kvctl_watch),
+    **on_every_route("python-lock", python_lock),
+    **on_every_route("python-registration", python_registration),
+    **on_every_route("python-mirror", python("python_mirror", CLOCK_KEY)),
     "etcdctl-get": Client(etcdctl_get, "etcd"),
     "etcdctl-watch": Client(etcdctl_watch, "etcd", copies=6),
     "etcdctl-observer": Client(etcdctl_observer, "etcd", copies=6),

@@ -1,9 +1,10 @@
 """Real etcd on the same hosts, with the same names and certificates."""
 
+import contextlib
 import subprocess
 
 from deployment import AFFECTED, HEALTHY, PASSWORD, USER, VOTERS, Deployment, host_name, run
-from node_processes import ENVIRONMENT, ETCD, wait_until
+from node_processes import ENVIRONMENT, ETCD, spawn, wait_until
 from virtual_network import PORT
 
 PEER_PORT = 2380
@@ -71,6 +72,15 @@ class EtcdControl(Deployment):
     def stop(self, index):
         self.processes[index].terminate()
         self.processes.pop(index).wait(60)
+
+    @contextlib.contextmanager
+    def delaying_disk(self, milliseconds):
+        command = ["strace", "-fq", "-o", "/dev/null", "-p", self.processes[AFFECTED].pid]
+        command += ["--trace=fdatasync", f"--inject=fdatasync:delay_exit={milliseconds}ms"]
+        tracer = spawn(command)
+        yield
+        tracer.terminate()
+        tracer.wait()
 
     def is_disk_full(self):
         has_exited = self.processes[AFFECTED].poll() is not None

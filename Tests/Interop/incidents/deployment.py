@@ -2,20 +2,29 @@
 
 import base64
 import contextlib
+import json
 import os
+import re
 import signal
 import socket
 import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from balancer import Balancer
 from node_processes import REQUEST_ERRORS, spawn, wait_until
 from secure_cluster import SecureCluster
 from virtual_network import CLIENT, PORT, address
 
 # The hosts. The clients start on the member AFFECTED, and the harness uses the member HEALTHY.
-HOSTS = range(8)
-AFFECTED, HEALTHY, THIRD, SPARE, EMBEDDED, NAME_SERVER, APPLICATIONS, NEW_APPLICATIONS = HOSTS
+HOSTS = range(9)
+AFFECTED, HEALTHY, THIRD, SPARE, EMBEDDED = HOSTS[:5]
+NAME_SERVER, APPLICATIONS, NEW_APPLICATIONS, BALANCER = HOSTS[5:]
 VOTERS = AFFECTED, HEALTHY, THIRD
+# The names in the operations guide.
+CLUSTER_NAME, BALANCER_NAME = "nodes.example.com", "roost.example.com"
 USER, PASSWORD = "app", "correct-horse"
 # etcd's timing, with which the leader stays where it was put on a busy machine.
 TIMING = ["--election-timeout", "1s", "--heartbeat-interval", "100ms"]
@@ -24,6 +33,10 @@ FLAGS = [*TIMING, "--no-busy-poll", "--segment-size", "16MiB"]
 
 def host_name(index):
     return f"kv{index + 1}.roost.test"
+
+
+# The host names that a client gets, for each way to reach the cluster.
+ROUTES = {"list": list(map(host_name, VOTERS)), "name": [CLUSTER_NAME], "haproxy": [BALANCER_NAME]}
 
 
 def run(*command):
@@ -45,6 +58,10 @@ class Deployment(SecureCluster):
         super().__init__(flags, spare_hosts=len(HOSTS) - len(VOTERS), mtu=60000, autostart=False)
         self.logs, self.client_flags = logs, []
         self.token_file, self.backup = self.home / "app.token", self.home / "backup"
+        # The members that CLUSTER_NAME stands for.
+        self.published = set(VOTERS)
+        self.balancer, self.fault_file = None, None
+        self.kvctl("setup", "--renew", "--san", f"{CLUSTER_NAME},{BALANCER_NAME}")
         for index in SPARE, EMBEDDED:
             self.hosts.append(index)
             self.endpoints.append(self.endpoint(index))
@@ -73,8 +90,9 @@ class Deployment(SecureCluster):
     def log(self, index):
         return self.logs / f"node{index + 1}.log"
 
-    def host_files(self, index):
-        return self.setup / "hosts" / self.endpoint(index).replace(":", "_")
+    def command(self, index):
+        flags = ["--fault-file", self.fault_file] if self.fault_file and index == AFFECTED else []
+        return [*super().command(index), *flags]
 
     def start_name_server(self):
         settings = self.home / "resolv.conf"
@@ -85,22 +103,64 @@ class Deployment(SecureCluster):
         command += ["--local=/#/", f"--addn-hosts={self.home}/zone"]
         with open(self.logs / "dnsmasq.log", "w") as log:
             self.name_server = spawn([*self.network.enter(NAME_SERVER), *command], stderr=log)
-        self.wait_for_name(AFFECTED)
+        self.wait_for_zone()
+
+    def published_hosts(self):
+        return {self.hosts[index] for index in self.published}
 
     def write_zone(self):
         lines = [f"{address(host)} {host_name(index)}\n" for index, host in enumerate(self.hosts)]
+        lines += [f"{address(host)} {CLUSTER_NAME}\n" for host in self.published_hosts()]
+        lines.append(f"{address(BALANCER)} {BALANCER_NAME}\n")
         (self.home / "zone").write_text("".join(lines))
 
-    def wait_for_name(self, index):
-        name, expected = host_name(index), address(self.hosts[index])
-        wait_until(lambda: socket.gethostbyname(name) == expected, name, ignoring=[OSError])
+    def wait_for_zone(self):
+        def is_current():
+            found = socket.gethostbyname_ex(CLUSTER_NAME)[2]
+            return set(found) == set(map(address, self.published_hosts()))
+
+        wait_until(is_current, "the name server", ignoring=[OSError])
+
+    def update_zone(self):
+        self.write_zone()
+        self.name_server.send_signal(signal.SIGHUP)
+        self.wait_for_zone()
 
     def move(self, index, host):
         """Points a member's name at another host, where it runs from its next start."""
         self.hosts[index] = host
-        self.write_zone()
-        self.name_server.send_signal(signal.SIGHUP)
-        self.wait_for_name(index)
+        self.update_zone()
+
+    def publish(self, members):
+        self.published = set(members)
+        self.update_zone()
+
+    def start_balancer(self):
+        log = self.logs / "haproxy.log"
+        self.balancer = Balancer(self.network.enter(BALANCER), self.tls.ca, log)
+
+    def wait_for_balancer(self, hosts=None):
+        if self.balancer:
+            self.balancer.wait_for_hosts(hosts or self.published_hosts())
+
+    def connected_processes(self, index):
+        """Returns the IDs of the applications' processes that have a connection to a member."""
+        command = [*self.network.enter(APPLICATIONS), "ss", "-Hntp", "state", "established"]
+        table = subprocess.check_output(command, text=True)
+        forwarded = self.balancer.destinations() if self.balancer else {}
+        return {
+            int(pid)
+            for local, peer, users in re.findall(r"(\S+) +(\S+) +users:(.*)", table)
+            if forwarded.get(local, peer) == f"{address(self.hosts[index])}:{PORT}"
+            for pid in re.findall(r"pid=(\d+)", users)
+        }
+
+    @contextlib.contextmanager
+    def delaying_disk(self, milliseconds):
+        """Delays each write to the affected member's log."""
+        self.fault_file.write_text(f"disk {milliseconds}\n")
+        yield
+        self.fault_file.write_text("")
 
     @contextlib.contextmanager
     def powering_off(self, *hosts):
@@ -127,6 +187,36 @@ class Deployment(SecureCluster):
 
     def put(self, key, value, timeout=30):
         self.call(HEALTHY, "kv/put", timeout=timeout, key=encode(key), value=encode(value))
+
+    @contextlib.contextmanager
+    def writing(self, byte_count, per_second):
+        """Keeps overwriting a key that no application uses."""
+        body = json.dumps({"key": encode("ballast"), "value": encode("x" * byte_count)}).encode()
+        headers = {"Authorization": self.token} if self.token else {}
+        is_done, writer_count = threading.Event(), 4
+
+        def write(due):
+            connection = self.http_connection(HEALTHY)
+            while not is_done.wait(due - time.monotonic()):
+                due = time.monotonic() + writer_count / per_second
+                try:
+                    connection.request("POST", "/v3/kv/put", body, headers)
+                    connection.getresponse().read()
+                except REQUEST_ERRORS:
+                    connection.close()
+
+        with ThreadPoolExecutor(writer_count) as pool:
+            starts = [time.monotonic() + number / per_second for number in range(writer_count)]
+            writers = [pool.submit(write, start) for start in starts]
+            try:
+                yield
+            finally:
+                is_done.set()
+                for writer in writers:
+                    writer.result()
+
+    def applied_index(self, index):
+        return int(self.call(index, "maintenance/status")["raftAppliedIndex"])
 
     def keys(self, timeout):
         """Returns the applications' keys."""

@@ -18,6 +18,7 @@ from applications import count_lost_jobs
 from deployment import (
     AFFECTED,
     APPLICATIONS,
+    BALANCER,
     EMBEDDED,
     HEALTHY,
     HOSTS,
@@ -30,7 +31,7 @@ from deployment import (
     run,
 )
 from node_processes import REQUEST_ERRORS, spawn, wait_until
-from progress import RECOVERY_SECONDS
+from progress import MAX_PAUSE_SECONDS, RECOVERY_SECONDS
 
 OUTAGE_SECONDS = 60
 # Long enough for an etcd client to use up its retries on a member that answers with errors.
@@ -98,6 +99,35 @@ def hang_disk(trial, nodes):
         run("fsfreeze", "--unfreeze", nodes.volume)
 
 
+def judge_with_slow_member(trial, nodes):
+    def is_slow():
+        """Returns whether the member applies entries, but too late for a client that stays."""
+        before, target = nodes.applied_index(AFFECTED), nodes.applied_index(HEALTHY)
+        time.sleep(MAX_PAUSE_SECONDS)
+        return before < nodes.applied_index(AFFECTED) < target
+
+    wait_until(is_slow, "the member to fall behind")
+    judge_without_member(trial, nodes)
+
+
+def slow_disk(trial, nodes):
+    """Needs heavy writes, because a member stores several megabytes at a time."""
+    # With a delay of two seconds, the member would count as stuck.
+    with nodes.delaying_disk(milliseconds=1700), nodes.writing(500_000, per_second=11):
+        judge_with_slow_member(trial, nodes)
+
+
+def saturate_link(kilobits, byte_count, per_second):
+    """Writes more than a follower can receive. Its clients still reach it quickly."""
+
+    def incident(trial, nodes):
+        with nodes.network.throttling([HEALTHY, THIRD], AFFECTED, kilobits):
+            with nodes.writing(byte_count, per_second):
+                judge_with_slow_member(trial, nodes)
+
+    return incident
+
+
 def lose_majority(trial, nodes):
     with nodes.isolating(HEALTHY), nodes.isolating(THIRD):
         end = time.monotonic() + OUTAGE_SECONDS
@@ -108,12 +138,13 @@ def lose_majority(trial, nodes):
 
 def stall(trial, nodes):
     """Makes a burst of lock calls miss their deadlines, while their session survives."""
+    apps = [app for name, app in trial.applications.items() if name.startswith("swift-lock@")]
     with nodes.freezing(HEALTHY), nodes.freezing(THIRD):
-        if app := trial.applications.get("swift-lock"):
+        for app in apps:
             print(240, file=app.process.stdin, flush=True)
         with nodes.freezing(AFFECTED):
             assert not nodes.serves(AFFECTED, timeout=3), "the member still serves reads"
-    if app:
+    for app in apps:
         pattern = "burst finished after [1-9]"
         wait_until(
             lambda: re.search(pattern, app.read_log()), "the burst's locks", RECOVERY_SECONDS
@@ -141,6 +172,7 @@ def replace_member(trial, nodes):
     wait_until(lambda: nodes.serves(SPARE) and not nodes.serves(AFFECTED), "the replacement")
     # The process keeps running, but will never be ready again.
     del nodes.processes[AFFECTED]
+    nodes.publish([SPARE, HEALTHY, THIRD])
 
 
 def change_address(trial, nodes):
@@ -162,7 +194,7 @@ def delay_lookups(seconds):
             command = ["timeout", SLOW_LOOKUP_SECONDS - 1, "getent", "hosts", host_name(HEALTHY)]
             lookup = spawn([*nodes.network.enter(APPLICATIONS), *command], stdout=subprocess.PIPE)
             assert lookup.wait() == 124, "lookups are still fast"
-            with nodes.network.delaying([AFFECTED], [APPLICATIONS], 2 * SILENCE_SECONDS):
+            with nodes.network.delaying([AFFECTED], [APPLICATIONS, BALANCER], 2 * SILENCE_SECONDS):
                 time.sleep(SILENCE_SECONDS)
             trial.judge("during")
 
@@ -235,6 +267,10 @@ class Incident(NamedTuple):
     # Whether one copy of each etcdctl client knows only the affected member, and so can't escape
     # by chance. With real etcd, such a client resumes when the member does.
     pins_copy: bool = False
+    # Whether the affected member has a `--fault-file`, whose polling could hide a missing timer.
+    needs_fault_file: bool = False
+    # The share of `--jobs` that the incident takes. Heavy writes need spare CPU time.
+    jobs: int = 1
 
 
 INCIDENTS = {
@@ -248,6 +284,9 @@ INCIDENTS = {
     "follower-disk-full": Incident(fill_disk, leader=HEALTHY),
     "leader-disk-hung": Incident(hang_disk),
     "follower-disk-hung": Incident(hang_disk, leader=HEALTHY),
+    "follower-disk-slow": Incident(slow_disk, leader=HEALTHY, needs_fault_file=True, jobs=2),
+    "slow-link-large-writes": Incident(saturate_link(1000, 20_000, 20), leader=HEALTHY),
+    "slow-link-small-writes": Incident(saturate_link(128, 400, 80), leader=HEALTHY),
     "majority-lost": Incident(lose_majority),
     "stall": Incident(stall),
     "reboot": Incident(reboot),

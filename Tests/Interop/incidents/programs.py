@@ -43,14 +43,14 @@ def in_background(function, *arguments):
     threading.Thread(target=run, daemon=True).start()
 
 
-def python_lock():
+def python_lock(key):
     """Takes turns on two threads, so that one of them is always waiting."""
     import roost
 
     def request():
-        with client.lock("app/python-lock") as lock:
+        with client.lock(key) as lock:
             time.sleep(WORK_SECONDS)
-            client.put("app/python-lock", "done", lock=lock)
+            client.put(key, "done", lock=lock)
 
     with roost.Client() as client:
         in_background(repeat, request, (roost.LockLost, roost.Unavailable), 1)

@@ -31,6 +31,12 @@ from summary import update_page
 from trial import Trial, report
 
 CONTROL_FAILURES = Path(__file__).with_name("control-failures.txt")
+# Redis clients have no control. See "Clients of a slow member" in Docs/reference/FAILURES.md.
+LIMITATIONS = {
+    ("during", client, incident)
+    for client in ("redis-lock", "redis-worker")
+    for incident in ("follower-disk-slow", "slow-link-large-writes", "slow-link-small-writes")
+}
 INCIDENT_SECONDS = 600
 STAGE_SECONDS = 3600
 # The kernel removes every process, mount, and device when tini exits. The signal isn't SIGKILL,
@@ -40,6 +46,7 @@ LEGEND = f"""\
 A number is the longest recovery time in seconds, from when the fault has taken effect or from when
 all members are ready again. A pause of up to 5 s counts as 0.
 control  failed, as it does against real etcd ({CONTROL_FAILURES.name})
+known    a Redis client stayed on a slow member, as documented
 FAILED   failed, and isn't listed
 FIXED    passed against real etcd, so its entry must be removed
 ERROR    the incident couldn't be run"""
@@ -78,6 +85,7 @@ def run_isolated(options, shared):
             nodes.wait_until_ready()
             trial.judge("after")
             nodes.check_running()
+            nodes.wait_for_balancer()
             (logs / "results.json").write_text(json.dumps(trial.results, indent=2))
         finally:
             for host in HOSTS:
@@ -102,11 +110,12 @@ def run_incidents(options):
     waiting, running, results = list(options.incidents), {}, {}
     next_start, deadline = 0, time.monotonic() + STAGE_SECONDS
     while (waiting or running) and time.monotonic() < deadline:
-        if waiting and len(running) < options.jobs and time.monotonic() >= next_start:
+        jobs = sum(INCIDENTS[name].jobs for name in [*running, *waiting[:1]])
+        if waiting and (jobs <= options.jobs or not running) and time.monotonic() >= next_start:
             name = waiting.pop(0)
             running[name] = start_incident(name, options)
             # Starting the clients takes most of an incident's CPU time.
-            next_start = time.monotonic() + len(options.clients)
+            next_start = time.monotonic() + len(options.clients) / 2
         for name in [name for name, process in running.items() if process.poll() is not None]:
             logs = options.logs / name
             if running.pop(name).returncode == 0:
@@ -122,13 +131,13 @@ def run_incidents(options):
 
 def print_table(cells, options):
     """Prints the incidents as columns, in parts that fit in 100 characters."""
-    for start in range(0, len(options.incidents), 8):
-        part = options.incidents[start : start + 8]
+    for start in range(0, len(options.incidents), 7):
+        part = options.incidents[start : start + 7]
         print()
         for number, name in enumerate(part):
-            print(" " * 21 + "|       " * number + name)
+            print(" " * 29 + "|       " * number + name)
         for client in options.clients:
-            print(f"{client:21}" + "".join(f"{cells[client, name]:8}" for name in part).rstrip())
+            print(f"{client:29}" + "".join(f"{cells[client, name]:8}" for name in part).rstrip())
     print(f"\n{LEGEND}")
 
 
@@ -140,6 +149,8 @@ def evaluate(results, shared, options):
         failures = {phase: text for phase, text in phases.items() if isinstance(text, str)}
         shared_phases = {phase for phase in phases if (phase, client, name) in shared}
         label = classify(failures, shared_phases)
+        if label == "control" and ("during", client, name) in LIMITATIONS:
+            label = "known"
         if options.control and shared_phases - set(failures):
             label = "FIXED"
         cells[client, name] = label or f"{max(phases.values()):.0f}"
@@ -181,7 +192,7 @@ def parse_options():
 
 def main():
     options = parse_options()
-    shared = read_control_failures()
+    shared = read_control_failures() | LIMITATIONS
     if options.isolated:
         return run_isolated(options, shared)
     test_decisions()

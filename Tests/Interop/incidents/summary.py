@@ -16,12 +16,13 @@ COLUMNS = {
     "patroni": "Patroni",
     "redis": "redis-py",
 }
+MARKS = {"control": "†", "known": "‡"}
 
 
 def merge(texts):
-    """Returns the longest time, with a dagger if a client failed as it does with real etcd."""
-    times = [int(text) for text in texts if text != "control"]
-    return str(max(times, default="")) + ("†" if "control" in texts else "")
+    """Returns the longest time, with a mark for each kind of excused failure."""
+    times = [int(text) for text in texts if text not in MARKS]
+    return str(max(times, default="")) + "".join(MARKS[text] for text in MARKS if text in texts)
 
 
 def update_page(cells):

@@ -1,6 +1,7 @@
 """Runs the clients through one incident, and measures their recovery."""
 
 import contextlib
+import itertools
 import os
 import re
 import subprocess
@@ -8,10 +9,10 @@ import threading
 import time
 import traceback
 
-from deployment import AFFECTED, APPLICATIONS, HEALTHY, THIRD, VOTERS
-from node_processes import REQUEST_ERRORS, spawn
+from deployment import AFFECTED, APPLICATIONS, BALANCER, HEALTHY, ROUTES, THIRD
+from node_processes import REQUEST_ERRORS, spawn, wait_until
 from progress import MAX_PAUSE_SECONDS, RECOVERY_SECONDS, STEADY_SECONDS, Progress
-from virtual_network import address
+from virtual_network import PORT, address
 
 # The harness keeps writing the time to this key, so its value shows how current a view is.
 CLOCK_KEY = "app/clock/now"
@@ -31,6 +32,7 @@ class Application:
     def __init__(self, trial, client, name, host):
         self.trial, self.nodes = trial, trial.nodes
         self.client, self.name, self.host = client, name, host
+        self.route = trial.clients[client].route
         self.progress, self.is_running, self.process = Progress(), True, None
         self.log = open(self.nodes.logs / f"{name}.log", "a")
         threading.Thread(target=self.run, daemon=True).start()
@@ -54,9 +56,10 @@ class Application:
     def start(self, *command, **options):
         """Starts a process on the application's host, with the user's settings for Roost."""
         assert self.is_running, "the host is off"
+        endpoints = [f"{name}:{PORT}" for name in ROUTES[self.route or "list"]]
         settings = [
             f"ROOST_HOME={self.nodes.home}/no-profile",
-            f"ROOST_ENDPOINTS={','.join(map(self.nodes.endpoint, VOTERS))}",
+            f"ROOST_ENDPOINTS={','.join(endpoints)}",
             f"ROOST_TLS_CA={self.nodes.tls.ca}",
             f"ROOST_TOKEN_FILE={self.nodes.token_file}",
         ]
@@ -78,6 +81,8 @@ class Application:
             self.progress.succeed(now, contender=rest)
         elif word == "clock" and now - float(rest) <= MAX_PAUSE_SECONDS:
             self.progress.succeed(now)
+        elif word == "clock":
+            self.progress.fail(f"its view is {now - float(rest):.0f} s old")
         elif word in ("error", "fatal"):
             self.progress.fail(rest, is_fatal=word == "fatal")
 
@@ -116,7 +121,7 @@ class Trial:
             for name in [client, *(f"{client}-{copy}" for copy in range(2, row.copies + 1))]:
                 self.applications[name] = Application(self, client, name, row.host or host)
             # Starting all at once would starve the members on a small machine.
-            time.sleep(0.3)
+            time.sleep(0.1 if row.route else 0.3)
 
     def abandon(self, host):
         """Stops following the applications on a host, and returns their clients' names."""
@@ -127,16 +132,22 @@ class Trial:
 
     @contextlib.contextmanager
     def reaching_only_affected_member(self):
-        routes = [f"unreachable {address(host)}" for host in (HEALTHY, THIRD)]
-        for route in routes:
-            self.nodes.network.run(APPLICATIONS, f"ip route add {route}")
+        links = list(itertools.product([APPLICATIONS, BALANCER], [HEALTHY, THIRD]))
+        for host, member in links:
+            self.nodes.network.run(host, f"ip route add unreachable {address(member)}")
+        self.nodes.wait_for_balancer([self.nodes.hosts[AFFECTED]])
         yield
-        for route in routes:
-            self.nodes.network.run(APPLICATIONS, f"ip route delete {route}")
+        for host, member in links:
+            self.nodes.network.run(host, f"ip route delete unreachable {address(member)}")
+        self.nodes.wait_for_balancer()
 
     def prepare(self):
         """Connects every client to the affected member, even one that picks a member at random."""
+        if self.incident.needs_fault_file:
+            self.nodes.fault_file = self.nodes.home / "faults"
         self.nodes.create()
+        if any(client.route == "haproxy" for client in self.clients.values()):
+            self.nodes.start_balancer()
         # gRPC uses the connection that is ready first, which would otherwise be left to chance.
         self.nodes.network.set_distance([APPLICATIONS], [HEALTHY, THIRD], round_trip=0.04)
         # Sentinel clients connect only to the leader.
@@ -145,11 +156,22 @@ class Trial:
         with self.reaching_only_affected_member():
             self.start(self.clients)
             self.require_progress()
-        self.nodes.lead(self.incident.leader)
+            self.nodes.lead(self.incident.leader)
         self.require_progress()
+        # A client may have left because the machine is busy.
+        while strays := self.strays():
+            report(f"returning {strays} to the affected member")
+            with self.reaching_only_affected_member():
+                wait_until(lambda: not self.strays(), "the clients to return")
+            self.require_progress()
         assert self.nodes.leader() == self.incident.leader, "the leader changed before the incident"
         self.has_begun, self.may_restart_watches = True, False
         report(f"the incident begins, at a load average of {os.getloadavg()[0]:.1f}")
+
+    def strays(self):
+        """Returns the names of Roost's own clients that aren't connected to the affected member."""
+        connected, apps = self.nodes.connected_processes(AFFECTED), self.applications.values()
+        return [app.name for app in apps if app.route and app.process.pid not in connected]
 
     def require_progress(self):
         results = self.measure(set(self.applications), 0, START_SECONDS, steady_seconds=4)

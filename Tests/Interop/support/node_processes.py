@@ -148,18 +148,17 @@ class Servers:
 class Cluster(Servers):
     """Servers that elect a leader and serve etcd's JSON gateway."""
 
+    def http_connection(self, index, timeout=30):
+        if not self.tls:
+            return http.client.HTTPConnection(self.endpoints[index], timeout=timeout)
+        context = ssl.create_default_context(cafile=self.tls.ca)
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        context.load_cert_chain(self.tls.certificate, self.tls.key)
+        return http.client.HTTPSConnection(self.endpoints[index], timeout=timeout, context=context)
+
     def request(self, index, method, timeout=30, **fields):
         """Calls the gateway, and returns the HTTP status and the first line of the body."""
-        if self.tls:
-            context = ssl.create_default_context(cafile=self.tls.ca)
-            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-            context.load_cert_chain(self.tls.certificate, self.tls.key)
-            connection = http.client.HTTPSConnection(
-                self.endpoints[index], timeout=timeout, context=context
-            )
-        else:
-            connection = http.client.HTTPConnection(self.endpoints[index], timeout=timeout)
-        with contextlib.closing(connection):
+        with contextlib.closing(self.http_connection(index, timeout)) as connection:
             headers = {"Authorization": self.token} if self.token else {}
             connection.request("POST", f"/v3/{method}", json.dumps(fields), headers)
             response = connection.getresponse()
@@ -214,11 +213,13 @@ class RoostCluster(Cluster):
         else:
             self.kvctl("cluster", "add", "roost", ",".join(self.endpoints))
 
+    def host_files(self, index):
+        return self.setup / "hosts" / self.endpoints[index].removesuffix(":7401").replace(":", "_")
+
     def command(self, index):
         command = [self.bin_dir / "kvd", "--data-dir", self.data(index)]
         if self.setup:
-            host = self.endpoints[index].replace(":", "_")
-            config = self.setup / "hosts" / host / "roost.conf"
+            config = self.host_files(index) / "roost.conf"
             return [*command, "--config", config, *self.client_flags]
         command += ["--id", index + 1, "--cluster-id", self.id, "--peers", ",".join(self.endpoints)]
         if self.tls:

@@ -24,7 +24,7 @@ from node_processes import RoostCluster, spawn, wait_until
 
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 CLIENT = 99
-PORT = 7400
+PORT = 7401
 
 
 def address(host):
@@ -120,6 +120,25 @@ class Network:
     def separating(self, hosts, others):
         """Drops the packets between two groups of hosts."""
         return self.delaying(hosts, others, math.inf)
+
+    @contextlib.contextmanager
+    def throttling(self, hosts, target, kilobits):
+        """Limits what each of the hosts sends to the target. Packets wait, and aren't dropped."""
+        for host in hosts:
+            device = f"dev wan{host}"
+            for command in (
+                # A larger packet would occupy the link for seconds.
+                f"ip route add {address(target)} {device} mtu 1500",
+                f"tc qdisc add {device} root handle 1: htb",
+                f"tc class add {device} parent 1: classid 1:1 htb rate 1gbit quantum 1500",
+                f"tc qdisc add {device} parent 1:1 tbf rate {kilobits}kbit burst 2k limit 16m",
+                f"tc filter add {device} protocol ip u32 match ip dst {address(target)} flowid 1:1",
+            ):
+                self.run(host, command)
+        yield
+        for host in hosts:
+            self.run(host, f"tc qdisc delete dev wan{host} root")
+            self.run(host, f"ip route delete {address(target)}")
 
 
 class DistantMembers:
