@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import http.client
 import json
 import os
 import re
@@ -49,6 +50,34 @@ def encode(text):
 
 def decode(text):
     return base64.b64decode(text).decode(errors="replace")
+
+
+class Store:
+    """Keeps a connection to the healthy member, because a busy node delays new handshakes."""
+
+    def __init__(self, nodes, timeout=30):
+        self.connection = nodes.http_connection(HEALTHY, timeout)
+        self.headers = {"Authorization": nodes.token} if nodes.token else {}
+
+    def put(self, key, value):
+        self.call("kv/put", key=encode(key), value=encode(value))
+
+    def keys(self):
+        """Returns the applications' keys."""
+        reply = self.call("kv/range", keys_only=True, key=encode("app/"), range_end=encode("app0"))
+        return [decode(entry["key"]) for entry in reply.get("kvs", [])]
+
+    def call(self, method, **fields):
+        try:
+            self.connection.request("POST", f"/v3/{method}", json.dumps(fields), self.headers)
+            response = self.connection.getresponse()
+            if response.status != 200:
+                raise http.client.HTTPException(f"{method} returned {response.status}")
+            return json.load(response)
+        except REQUEST_ERRORS:
+            # The next call reconnects.
+            self.connection.close()
+            raise
 
 
 class Deployment(SecureCluster):
@@ -185,25 +214,17 @@ class Deployment(SecureCluster):
                     had_any = True
         return had_any
 
-    def put(self, key, value, timeout=30):
-        self.call(HEALTHY, "kv/put", timeout=timeout, key=encode(key), value=encode(value))
-
     @contextlib.contextmanager
     def writing(self, byte_count, per_second):
         """Keeps overwriting a key that no application uses."""
-        body = json.dumps({"key": encode("ballast"), "value": encode("x" * byte_count)}).encode()
-        headers = {"Authorization": self.token} if self.token else {}
         is_done, writer_count = threading.Event(), 4
 
         def write(due):
-            connection = self.http_connection(HEALTHY)
+            store = Store(self)
             while not is_done.wait(due - time.monotonic()):
                 due = time.monotonic() + writer_count / per_second
-                try:
-                    connection.request("POST", "/v3/kv/put", body, headers)
-                    connection.getresponse().read()
-                except REQUEST_ERRORS:
-                    connection.close()
+                with contextlib.suppress(*REQUEST_ERRORS):
+                    store.put("ballast", "x" * byte_count)
 
         with ThreadPoolExecutor(writer_count) as pool:
             starts = [time.monotonic() + number / per_second for number in range(writer_count)]
@@ -217,12 +238,6 @@ class Deployment(SecureCluster):
 
     def applied_index(self, index):
         return int(self.call(index, "maintenance/status")["raftAppliedIndex"])
-
-    def keys(self, timeout):
-        """Returns the applications' keys."""
-        bounds = {"key": encode("app/"), "range_end": encode("app0")}
-        reply = self.call(HEALTHY, "kv/range", timeout=timeout, keys_only=True, **bounds)
-        return [decode(entry["key"]) for entry in reply.get("kvs", [])]
 
     def serves(self, index, timeout=3):
         """Returns whether a member answers a linearizable read."""

@@ -27,6 +27,7 @@ from deployment import (
     SPARE,
     THIRD,
     VOTERS,
+    Store,
     host_name,
     run,
 )
@@ -73,7 +74,7 @@ def write_until(nodes, condition, description):
 
     def write():
         for _ in range(4):
-            nodes.put("ballast", "x" * 1_000_000)
+            Store(nodes).put("ballast", "x" * 1_000_000)
         return condition()
 
     wait_until(write, description, timeout=300, ignoring=REQUEST_ERRORS)
@@ -238,7 +239,7 @@ def replacing_cluster(trial, nodes):
 def restore(trial, nodes):
     nodes.back_up()
     # The clients see terms and revisions that the backup doesn't have.
-    nodes.put("app/after-backup", "lost")
+    Store(nodes).put("app/after-backup", "lost")
     for index in (HEALTHY, AFFECTED) * 4:
         nodes.lead(index)
     time.sleep(5)
@@ -248,7 +249,7 @@ def restore(trial, nodes):
         nodes.prepare_restore()
         time.sleep(PAUSE_SECONDS)
         nodes.restore()
-    assert "app/after-backup" not in nodes.keys(timeout=30), "the old data is still there"
+    assert "app/after-backup" not in Store(nodes).keys(), "the old data is still there"
 
 
 def recover_quorum(trial, nodes):

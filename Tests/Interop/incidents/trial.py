@@ -9,7 +9,7 @@ import threading
 import time
 import traceback
 
-from deployment import AFFECTED, APPLICATIONS, BALANCER, HEALTHY, ROUTES, THIRD
+from deployment import AFFECTED, APPLICATIONS, BALANCER, HEALTHY, ROUTES, THIRD, Store
 from node_processes import REQUEST_ERRORS, spawn, wait_until
 from progress import MAX_PAUSE_SECONDS, RECOVERY_SECONDS, STEADY_SECONDS, Progress
 from virtual_network import PORT, address
@@ -107,10 +107,11 @@ class Trial:
         self.may_restart_watches = True
 
     def observe(self):
+        store = Store(self.nodes, timeout=3)
         while True:
             try:
-                self.nodes.put(CLOCK_KEY, f"clock {time.monotonic():.1f}", timeout=3)
-                self.keys = self.nodes.keys(timeout=3)
+                store.put(CLOCK_KEY, f"clock {time.monotonic():.1f}")
+                self.keys = store.keys()
             except REQUEST_ERRORS:
                 self.keys = []
             time.sleep(1.5)
