@@ -16,6 +16,7 @@ import Testing
     status.members[1].link.roundTrips.add(2_000_000)
     status[.quotaUsedBytes] = 10_000
     status[.quotaBytes] = 20_000
+    status[.quotaReserveBytes] = 2500
     server.cluster = ClusterStatus(responder: status.node, nodes: [status])
     for body in [#"{"key":"aw=="}"#, #"{"key":"aw=="}"#, "{}"] {
       _ = server.sendRequest("POST /v3/kv/put", body: body)
@@ -25,7 +26,7 @@ import Testing
     for line in [
       "etcd_server_has_leader 1", "etcd_server_leader_changes_seen_total 11",
       "etcd_server_proposals_failed_total 52", "etcd_mvcc_db_total_size_in_bytes 10000",
-      "etcd_server_quota_backend_bytes 20000", "etcd_disk_wal_fsync_duration_seconds_count 50",
+      "etcd_server_quota_backend_bytes 17500", "etcd_disk_wal_fsync_duration_seconds_count 50",
       #"etcd_network_peer_sent_failures_total{To="2"} 3"#,
       #"etcd_network_peer_round_trip_time_seconds_sum{To="2"} 0.002"#,
       "grpc_server_started_total{\(put)} 3", "grpc_server_handling_seconds_count{\(put)} 3",

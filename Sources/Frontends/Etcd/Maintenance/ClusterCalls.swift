@@ -45,7 +45,7 @@ enum ClusterCalls {
       output.append(field: 9, status.etcdDatabaseSize)
       output.append(field: 10, status.role == .learner)
       output.append(field: 11, EtcdMethod.clusterVersion)
-      output.append(field: 12, status[.quotaBytes])
+      output.append(field: 12, status.etcdQuota)
       output.append(message: 13) { _ in }
     }
   }

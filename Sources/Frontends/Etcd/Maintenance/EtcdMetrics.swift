@@ -8,6 +8,9 @@ extension NodeStatus {
   ///
   /// It includes one page for an empty store, because `etcdctl` divides by it.
   var etcdDatabaseSize: UInt64 { max(self[.quotaUsedBytes], 4096) }
+
+  /// The database size at which the writes of users other than admins fail, or 0 without a quota.
+  var etcdQuota: UInt64 { self[.quotaBytes] - min(self[.quotaReserveBytes], self[.quotaBytes]) }
 }
 
 extension EtcdMethod {
@@ -81,7 +84,7 @@ extension MetricsPage {
     append("etcd_mvcc_db_total_size_in_use_in_bytes", .gauge, help, status.etcdDatabaseSize)
     if status[.quotaBytes] > 0 {
       let help = "Database size at which the quota is reached."
-      append("etcd_server_quota_backend_bytes", .gauge, help, status[.quotaBytes])
+      append("etcd_server_quota_backend_bytes", .gauge, help, status.etcdQuota)
     }
     let histograms: [(name: String, help: String, operation: OperationKind)] = [
       ("etcd_disk_wal_fsync_duration_seconds", "Latency of log writes with fsync.", .diskSync),
