@@ -2,54 +2,68 @@ import RoostBase
 
 /// The inputs that wait until a call can produce output.
 ///
-/// A client pays far more for a message than for an event. Events that wait here for the same
-/// watches therefore become one message, but none waits for another to arrive.
+/// Many programs handle only the first event of a message, because etcd sends each revision
+/// separately to a client that keeps up. Events are therefore combined only for a client that is
+/// behind, which pays far more for a message than for an event.
 struct CallInbox: Sendable {
   enum Delivery: Sendable {
     /// Consecutive events of the given watches.
     case events([EncodedWatchEvent], watches: [UInt32])
     /// A reply that must not overtake earlier events.
     case reply([UInt8], step: Int)
+
+    fileprivate var revisionCount: Int32 {
+      guard case .events(let events, _) = self else { return 0 }
+      return Int32(events.reduce(0) { $0 + $1.revisionCount })
+    }
   }
 
   /// The size of the changes up to which events are combined.
   private static let maxCombinedByteCount = 16 << 10
+  /// The number of waiting revisions beyond which a client is behind, which is etcd's buffer size.
+  private static let maxWaitingRevisionCount: Int32 = 128
 
   private var deliveries = ReleasingQueue<Delivery>()
   /// The number of deliveries at the front that have already been combined where possible.
   private var combinedCount: Int32 = 0
   /// The number of events and replies.
   private(set) var count: Int32 = 0
+  private var revisionCount: Int32 = 0
 
   var isEmpty: Bool { deliveries.isEmpty }
+  /// Whether the first delivery is one message per watch, instead of one per revision and watch.
+  var isFirstCombined: Bool { combinedCount > 0 }
+  var first: Delivery? { deliveries.first }
 
   /// Adds a reply or a single event.
   mutating func append(_ delivery: Delivery) {
     deliveries.append(delivery)
     count += 1
+    revisionCount += delivery.revisionCount
   }
 
-  /// Returns the first delivery, which then stays the same until it is removed.
+  /// Combines the events if the client is behind, before any part of the first is sent.
   ///
   /// - Parameters:
   ///   - isBetweenRevisions: Returns whether a watch has no part of a revision or buffered events.
   ///   - budget: The budget to charge.
-  /// - Returns: The delivery, or `nil` if there is none.
-  mutating func first(
-    combiningWhere isBetweenRevisions: (UInt32) -> Bool,
+  mutating func combineIfBehind(
+    where isBetweenRevisions: (UInt32) -> Bool,
     _ budget: inout WorkBudget
-  ) -> Delivery? {
-    if combinedCount == 0 {
-      if deliveries.count > 1 { combine(isBetweenRevisions, &budget) }
-      combinedCount = Int32(deliveries.count)
-    }
-    return deliveries.first
+  ) {
+    // The first event doesn't count, because it shows only how many writes committed together.
+    guard combinedCount == 0, let first,
+      revisionCount - first.revisionCount > Self.maxWaitingRevisionCount
+    else { return }
+    combine(isBetweenRevisions, &budget)
+    combinedCount = Int32(deliveries.count)
   }
 
   @discardableResult
   mutating func popFirst() -> Delivery? {
     guard let delivery = deliveries.popFirst() else { return nil }
     combinedCount = max(combinedCount - 1, 0)
+    revisionCount -= delivery.revisionCount
     switch delivery {
     case .events(let events, _): count -= Int32(events.count)
     case .reply: count -= 1

@@ -41,7 +41,7 @@ package struct EtcdCalls: Sendable {
   /// The approximate size of a call's state.
   private static let callByteCount = 768
   /// The approximate size of an element of a call's inbox, apart from the event that it shares.
-  private static let deliveryByteCount = 272
+  private static let deliveryByteCount = 288
   /// The number of bytes of watch responses that a call produces in one step.
   private static let eventBatchByteCount = 32 << 10
 
@@ -77,7 +77,7 @@ package struct EtcdCalls: Sendable {
     var needsResume = false
     var slots: CallSlots = []
     var inbox = CallInbox()
-    /// The number of watches that have received the first event in ``inbox``.
+    /// The number of messages that the first delivery in ``inbox`` has produced.
     var deliveredCount = 0
     var load = RequestLoad()
     /// The values that are included in the connection's totals and timers.
@@ -456,13 +456,13 @@ package struct EtcdCalls: Sendable {
     _ turn: inout EtcdTurn
   ) throws(EtcdError) -> [EncodedWatchEvent] {
     guard !activeCall.call.isWritingMessage else { return [] }
-    let delivery = activeCall.inbox.first(
-      combiningWhere: { [call = activeCall.call] in
-        (call as? WatchCall)?.isBetweenRevisions($0) == true
-      },
-      &turn.context.budget
-    )
-    switch delivery {
+    if activeCall.deliveredCount == 0 {
+      activeCall.inbox.combineIfBehind(
+        where: { [call = activeCall.call] in (call as? WatchCall)?.isBetweenRevisions($0) == true },
+        &turn.context.budget
+      )
+    }
+    switch activeCall.inbox.first {
     case nil: return []
     case .reply(let reply, let step)?:
       activeCall.inbox.popFirst()
@@ -470,16 +470,23 @@ package struct EtcdCalls: Sendable {
       try activeCall.call.handleReply(reply.span, to: step, &turn)
       return []
     case .events(let events, let watches)?:
-      let combined = EncodedWatchEvent(combining: events)
+      let event =
+        activeCall.inbox.isFirstCombined ? EncodedWatchEvent(combining: events) : events[0]
+      let messageCount = event.revisionCount * watches.count
+      var part: EncodedWatchEvent?
       turn.context.budget.charge(steps: events.count)
       repeat {
         turn.context.budget.charge(requests: 1)
-        let watch = watches[activeCall.deliveredCount]
-        try activeCall.call.handleEvent(combined, for: watch, &turn)
+        let (index, position) = activeCall.deliveredCount.quotientAndRemainder(
+          dividingBy: watches.count
+        )
+        let current = part ?? event.revision(at: index)
+        part = position + 1 < watches.count ? current : nil
+        try activeCall.call.handleEvent(current, for: watches[position], &turn)
         activeCall.deliveredCount += 1
-      } while activeCall.deliveredCount < watches.count && !turn.context.budget.isExhausted
+      } while activeCall.deliveredCount < messageCount && !turn.context.budget.isExhausted
         && turn.producedByteCount < eventBatchByteCount && !activeCall.call.isWritingMessage
-      guard activeCall.deliveredCount == watches.count else { return [] }
+      guard activeCall.deliveredCount == messageCount else { return [] }
       activeCall.inbox.popFirst()
       activeCall.deliveredCount = 0
       return events

@@ -191,9 +191,9 @@ import Testing
     var counts = try eventCountsByChunk()
     server.run(.operation(.deleteRange(DeleteRange(.all))))
     counts += try eventCountsByChunk()
-    server.put("k", "small")
+    for _ in 0..<2 { server.put("k", "small") }
     counts += try eventCountsByChunk()
-    #expect(counts == [1, keyCount + 1, 1])
+    #expect(counts == [1, keyCount + 1, 1, 1])
     #expect(server.maxHeldByteCount < 6 << 20, "a revision of any size must not be buffered")
   }
 

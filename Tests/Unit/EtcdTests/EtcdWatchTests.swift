@@ -52,18 +52,29 @@ import Testing
     #expect(client.maxHeldByteCount < 5 << 20)
   }
 
-  @Test mutating func combinesEventsThatWaitForClient() {
+  @Test mutating func sendsRevisionsThatCommitTogetherSeparately() {
+    let id = watch(Self.range, Self.range)
+    for key in repeatElement("k", count: 200) + ["other"] { client.server.put(key, "") }
+    settle()
+    let responses = client[id].messages.dropFirst(2)
+    let revisions = (UInt64(2)...201).flatMap { [$0, $0] }
+    #expect(responses.map { $0[1][0].integers[3] } == revisions)
+    #expect(responses.flatMap { $0[11] }.map { $0[2][0].integers[3] } == revisions)
+  }
+
+  @Test(arguments: [(86, [Int](repeating: 1, count: 129)), (88, [88, 44])])
+  mutating func combinesEventsOnlyForClientThatIsBehind(putCount: Int, eventCounts: [Int]) {
     let id = watch(Self.range, field(1, text: "kz"), isReading: false)
     fill(1)
     settle()
-    for index in 0..<40 {
+    for index in 0..<putCount {
       client.server.put(index % 2 == 0 ? "k" : "kz", "\(index)")
       client.server.advanceTime(.milliseconds(10))
       client.run()
     }
     client.resumeReading(id)
     settle()
-    #expect(client[id].messages.map { $0[11].count } == [0, 0, 1, 40, 20])
+    #expect(client[id].messages.map { $0[11].count } == [0, 0, 1] + eventCounts)
   }
 
   @Test mutating func otherResponsesWaitForLargeMessage() {

@@ -43,7 +43,8 @@ struct RevisionWriter: Sendable {
     guard case .inspection(.changes(let nextOffset, let changes)) = page else {
       throw .unexpectedReply
     }
-    let bytes = EncodedWatchEvent.encode(changes, &turn.context.budget)
+    var bytes: [UInt8] = []
+    for change in changes { EncodedWatchEvent.encode(change, into: &bytes, &turn.context.budget) }
     remainingByteCount -= bytes.count
     guard remainingByteCount == 0 || remainingByteCount > 0 && nextOffset > 0 else {
       throw .unexpectedReply

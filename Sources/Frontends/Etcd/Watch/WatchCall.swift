@@ -38,12 +38,12 @@ struct WatchCall: EtcdCall {
   private struct BufferedEvents: Sendable {
     private(set) var byteCount = 0
     private var referenceCount = 0
-    private var lastID: UInt64 = 0
+    private var last: (id: UInt64, revision: Revision) = (0, .zero)
 
     mutating func retain(_ event: EncodedWatchEvent) {
-      byteCount += 48 + (event.id == lastID ? 0 : event.changes.capacity)
+      byteCount += 48 + ((event.id, event.revision) == last ? 0 : event.changes.capacity)
       referenceCount += 1
-      lastID = event.id
+      last = (event.id, event.revision)
     }
 
     mutating func release(count: Int) {

@@ -19,6 +19,7 @@ import Testing
     "a small part of something that is measured": [
       "Outcome.earlierSessions", "Outcome.unusedWatches", "RedisTurn.endedWatches",
       "RedisTurn.newCursors", "TransactionBuffer.missingWatches", "WatchCall.postponedEvents",
+      "EncodedWatchEvent.earlierRevisions",
     ],
   ]
 
