@@ -29,6 +29,8 @@ package struct NodeInfo: Equatable, Sendable {
   package var service = ServiceState.serving
   /// The nanoseconds since the node was last both current and able to serve.
   package var lag: UInt64 = 0
+  /// Whether the node has begun a graceful shutdown.
+  package var isStopping = false
   /// The leader's ID, or zero if this node doesn't know of one.
   package var leader = NodeID.zero
   /// Whether clients have to use TLS.
@@ -287,6 +289,9 @@ package protocol ConnectionCodec: Sendable {
   /// Notifies the client to send new requests to another node, if the protocol supports it.
   mutating func beginGracefulShutdown(_ outbox: inout Outbox)
 
+  /// Whether requests may still arrive that the client sent before it learned of the shutdown.
+  var isAwaitingShutdownAcknowledgment: Bool { get }
+
   /// Appends the requests that clean up after a closed connection.
   ///
   /// The server discards the replies to these requests.
@@ -369,6 +374,7 @@ extension ConnectionCodec {
   package var hasPendingWork: Bool { false }
   package var unsentByteCount: Int { 0 }
   package var isAwaitingWorker: Bool { false }
+  package var isAwaitingShutdownAcknowledgment: Bool { false }
 
   package mutating func handleMessage(_ payload: any Sendable) {}
   package mutating func resume(

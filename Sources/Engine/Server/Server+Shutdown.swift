@@ -28,6 +28,7 @@ extension Server {
   private static let repairSaveTimeout = Duration.seconds(25)
 
   package mutating func beginShutdown() {
+    context.node.isStopping = true
     timers.scheduleHousekeeping(at: now)
     notifyClients(continuing: ConnectionScan())
   }
@@ -80,7 +81,8 @@ extension Server {
     }
     let ids = scan.next(scheduler.visitLimit, in: connections)
     guard !replica.waiterBudget.isExhausted,
-      !ids.contains(where: connections.hasPendingClientOutput)
+      !ids.contains(where: connections.hasPendingClientOutput),
+      !ids.contains(where: { connections[$0].codec.isAwaitingShutdownAcknowledgment })
     else { return }
     shutdownPhase = scan.isFinished ? .stopped : .flushing(scan, until: deadline)
   }

@@ -139,6 +139,8 @@ package struct EtcdCodec: ConnectionCodec {
     connection.beginGracefulShutdown(into: &outbox)
   }
 
+  package var isAwaitingShutdownAcknowledgment: Bool { connection.isAwaitingPingAcknowledgment }
+
   package mutating func handleDisconnect(
     context: inout CodecContext,
     into output: inout CodecOutput
@@ -154,11 +156,8 @@ package struct EtcdCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) -> Int {
-    switch context.node.service {
-    case .serving, .leaderless: break
-    case .unavailable:
-      // Clients spread their calls over every node that completes the handshake, and don't retry a
-      // failed write. They do resend the calls that a GOAWAY frame excludes.
+    if context.node.isStopping || mustLeave(context.node.service) {
+      // Clients spread their calls over every node that completes the handshake.
       connection.beginGracefulShutdown(into: &outbox)
       guard connection.isShuttingDown else {
         output.shouldClose = true
@@ -206,6 +205,7 @@ package struct EtcdCodec: ConnectionCodec {
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
+    guard !connection.isShuttingDown else { return turnAway(stream, &outbox) }
     guard headers.head.isGRPC else {
       return connection.end(stream, with: GRPCHead.unsupportedMediaType, into: &outbox)
     }
@@ -250,6 +250,18 @@ package struct EtcdCodec: ConnectionCodec {
     // Send the headers now so that the client sees the stream open before the first message.
     if method.isServerStreaming { sendResponseHeaders(stream, &outbox) }
     if endStream { calls.finish(UInt64(stream), &context, &output) }
+  }
+
+  /// Ends a call that the client started before it received GOAWAY.
+  ///
+  /// gRPC libraries resend a refused call, which the Go client needs because it doesn't retry a
+  /// failed write. But grpcio hangs if it can't connect to resend a streaming call, so those fail,
+  /// and etcd's clients open them again.
+  private mutating func turnAway(_ stream: UInt32, _ outbox: inout Outbox) {
+    guard headers.method?.isServerStreaming == true else {
+      return connection.refuse(stream, into: &outbox)
+    }
+    fail(stream, .connectionClosing, &outbox)
   }
 
   /// The circumstances in which a stream's messages are offered to its call.

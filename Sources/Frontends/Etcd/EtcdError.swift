@@ -57,6 +57,7 @@ package struct EtcdError: Error, Hashable, Sendable {
   static let futureRevision = etcd(.outOfRange, "mvcc: required revision is a future revision")
   static let tooManyRequests = etcd(.resourceExhausted, "too many requests")
   static let noLeader = etcd(.unavailable, "no leader")
+  static let connectionClosing = EtcdError(.unavailable, "roost: the connection is closing")
   static let lostLeader = etcd(
     .unavailable,
     "request timed out, possibly due to previous leader failure"

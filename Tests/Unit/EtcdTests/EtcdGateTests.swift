@@ -50,8 +50,15 @@ import Testing
     var output = CodecOutput()
     let request = HTTP2Client.frame(1, flags: 5, stream: 1, [0x83])
     _ = codec.parse(request.span, context: &context, outbox: &outbox, into: &output)
-    let goAway = HTTP2Client.frame(7, [UInt8](repeating: 0, count: 8))
-    #expect(outbox.pendingByteCount == goAway.count && !output.shouldClose)
+    let goAway = HTTP2Client.frame(7, [127, 255, 255, 255, 0, 0, 0, 0])
+    let ping = HTTP2Client.frame(6, [UInt8](repeating: 0, count: 8))
+    let refusal = HTTP2Client.frame(3, stream: 1, [0, 0, 0, 7])
+    var sent: [UInt8] = []
+    _ = outbox.send { bytes, offset in
+      sent += bytes[offset...]
+      return bytes.count - offset
+    }
+    #expect(sent == goAway + ping + refusal && !output.shouldClose)
   }
 
   @Test mutating func loginChecksPasswordAndName() {

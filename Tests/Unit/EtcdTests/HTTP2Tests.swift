@@ -207,21 +207,11 @@ import Testing
     #expect(client.connection.failure == .enhanceYourCalm)
   }
 
-  @Test func ignoresResetOfStreamOpenedAfterGoAway() {
-    var client = Client()
-    client.send(Client.request(1))
-    client.connection.beginGracefulShutdown(into: &client.outbox)
-    client.send(Client.request(3) + Client.frame(3, stream: 3, [0, 0, 0, 8]))
-    #expect(client.connection.failure == nil)
-    #expect(client.takeEvents() == ["1 begins with 3 fields and ends"])
-  }
-
   @Test func openStreamsCompleteAfterGoAway() {
     var client = Client()
     client.send(Client.request(1))
     client.connection.beginGracefulShutdown(into: &client.outbox)
-    #expect(client.takeFrames() == ["0 goaway 0.0.0.1.0.0.0.0"])
-    client.send(Client.request(3) + Client.frame(0, flags: 1, stream: 3, [1]))
+    #expect(client.takeFrames().first == "0 goaway 127.255.255.255.0.0.0.0")
     client.connection.end(1, with: [0x88], into: &client.outbox)
     #expect(client.takeFrames() == ["1 headers 1 end"])
     #expect(client.takeEvents() == ["1 begins with 3 fields and ends"])

@@ -69,6 +69,7 @@ enum ConnectionProtocol: Sendable {
 
   var servesProbes: Bool { codec.map { type(of: $0).servesProbes } ?? false }
   var isAwaitingWorker: Bool { codec?.isAwaitingWorker ?? false }
+  var isAwaitingShutdownAcknowledgment: Bool { codec?.isAwaitingShutdownAcknowledgment ?? false }
 
   /// Returns whether to disconnect the client.
   ///

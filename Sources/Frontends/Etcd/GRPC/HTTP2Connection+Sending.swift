@@ -75,6 +75,13 @@ extension HTTP2Connection {
     if streams[stream]?.pendingByteCount == 0 { close(stream, into: &outbox) }
   }
 
+  /// Resets a stream in a way that tells the client that its request had no effect.
+  mutating func refuse(_ id: UInt32, into outbox: inout Outbox) {
+    guard removeStream(id) else { return }
+    didRespond()
+    outbox.append { $0.appendFrame(.reset, stream: id, payload: HTTP2Error.refusedStream.rawValue) }
+  }
+
   private mutating func close(_ id: UInt32, into outbox: inout Outbox) {
     guard let stream = streams.remove(id), let block = stream.trailers else { return }
     didRespond()
@@ -110,7 +117,7 @@ extension HTTP2Connection {
       guard window + count < 1 << 31 else { throw .flowControl }
       streams[id]?.sendWindow = window + count
       enqueueIfReady(id)
-    } else if id > lastStreamID, !isShuttingDown {
+    } else if id > lastStreamID {
       throw .protocol
     }
   }

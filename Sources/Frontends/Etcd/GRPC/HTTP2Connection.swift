@@ -59,6 +59,8 @@ package struct HTTP2Connection: Sendable {
   package private(set) var failure: HTTP2Error?
   /// Whether a GOAWAY frame has been sent to begin a graceful shutdown.
   private(set) var isShuttingDown = false
+  /// Whether the client has yet to acknowledge the PING frame that followed that GOAWAY frame.
+  private(set) var isAwaitingPingAcknowledgment = false
 
   private var receiveWindow = 65_535
   private var consumedByteCount = 0
@@ -217,7 +219,7 @@ package struct HTTP2Connection: Sendable {
       return try handleHeaders(header, payload, in: input, &context.budget, &outbox)
     case .reset:
       guard header.stream != 0, payload.count == 4 else { throw .protocol }
-      guard header.stream <= lastStreamID || isShuttingDown else { throw .protocol }
+      guard header.stream <= lastStreamID else { throw .protocol }
       try chargeOverheadFrame(now)
       context.budget.charge(requests: 1)
       return removeStream(header.stream) ? .cancelled(stream: header.stream) : nil
@@ -330,8 +332,8 @@ package struct HTTP2Connection: Sendable {
       return .data(stream: id, 0..<0, endStream: true)
     }
     guard id & 1 == 1 else { throw .protocol }
-    // Ignore streams that the server has already closed or that were opened after GOAWAY.
-    guard id > lastStreamID, !isShuttingDown else { return nil }
+    // Ignore streams that the server has already closed.
+    guard id > lastStreamID else { return nil }
     lastStreamID = id
     guard let fields, streams.count < limits.maxConcurrentStreams else {
       let error: HTTP2Error = fields == nil ? .enhanceYourCalm : .refusedStream
@@ -353,7 +355,7 @@ package struct HTTP2Connection: Sendable {
   ) throws(HTTP2Error) -> HTTP2Event? {
     let data = try contentRange(of: header, payload, in: input)
     let id = header.stream
-    guard id <= lastStreamID || isShuttingDown else { throw .protocol }
+    guard id <= lastStreamID else { throw .protocol }
     try consumeReceiveWindow(payload.count, &outbox)
     let endStream = header.has(HTTP2FrameHeader.Flag.endStream)
     if data.isEmpty, !endStream { try chargeOverheadFrame(now) }
@@ -420,7 +422,10 @@ package struct HTTP2Connection: Sendable {
     case .ping:
       guard header.stream == 0 else { throw .protocol }
       guard payload.count == 8 else { throw .frameSize }
-      guard !header.has(HTTP2FrameHeader.Flag.ack) else { return }
+      guard !header.has(HTTP2FrameHeader.Flag.ack) else {
+        isAwaitingPingAcknowledgment = false
+        return
+      }
       let opaqueData = input.extracting(payload).copied()
       let flags = HTTP2FrameHeader.Flag.ack
       outbox.append { $0.appendFrame(.ping, flags: flags, stream: 0, opaqueData) }
@@ -462,18 +467,22 @@ package struct HTTP2Connection: Sendable {
   /// Records a connection error and reports it to the client in a GOAWAY frame.
   private mutating func fail(_ error: HTTP2Error, into outbox: inout Outbox) {
     failure = error
-    sendGoAway(error, into: &outbox)
+    sendGoAway(error, naming: lastStreamID, into: &outbox)
   }
 
   /// Sends GOAWAY so that the client opens no new streams, while letting open streams finish.
+  ///
+  /// The frame excludes no stream, so the caller must answer or refuse each one that is in flight.
+  /// All of those arrive before the acknowledgment of the PING frame (RFC 9113, section 6.8).
   package mutating func beginGracefulShutdown(into outbox: inout Outbox) {
     guard !isShuttingDown, state != .preface else { return }
     isShuttingDown = true
-    sendGoAway(.none, into: &outbox)
+    isAwaitingPingAcknowledgment = true
+    sendGoAway(.none, naming: 0x7FFF_FFFF, into: &outbox)
+    outbox.append { $0.appendFrame(.ping, stream: 0, [UInt8](repeating: 0, count: 8)) }
   }
 
-  private func sendGoAway(_ error: HTTP2Error, into outbox: inout Outbox) {
-    let streamID = lastStreamID
+  private func sendGoAway(_ error: HTTP2Error, naming streamID: UInt32, into outbox: inout Outbox) {
     outbox.append { bytes in
       bytes.appendFrameHeader(.goAway, stream: 0, length: 8)
       bytes.append(bigEndian: streamID)
