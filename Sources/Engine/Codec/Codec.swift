@@ -350,6 +350,11 @@ package protocol ConnectionCodec: Sendable {
     into output: inout CodecOutput
   )
 
+  /// Whether the connection is idle, and its protocol lets a client log in only with a request.
+  ///
+  /// Such a client may keep a spare connection to every node, and redial any that is closed.
+  var isSpare: Bool { get }
+
   /// Whether a client's request is waiting for a message from a worker.
   var isAwaitingWorker: Bool { get }
 
@@ -373,6 +378,7 @@ extension ConnectionCodec {
   package static var servesProbes: Bool { false }
   package var hasPendingWork: Bool { false }
   package var unsentByteCount: Int { 0 }
+  package var isSpare: Bool { false }
   package var isAwaitingWorker: Bool { false }
   package var isAwaitingShutdownAcknowledgment: Bool { false }
 

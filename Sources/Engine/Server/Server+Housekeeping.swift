@@ -88,6 +88,7 @@ extension Server {
       timeOut(id, because: "timed out waiting for the rest of a frame")
     } else if connections[id].admission.isClient, !isWorker(id) {
       checkAuthentication(of: id)
+      extendLoginDeadline(of: id)
     }
   }
 

@@ -47,6 +47,7 @@ package struct EtcdCodec: ConnectionCodec {
 
   package var nextDeadline: Instant { calls.nextDeadline }
   package var isPaused: Bool { requestAwaitingGate != nil || calls.isAwaitingGate }
+  package var isSpare: Bool { connection.isIdle }
 
   package func mustLeave(_ state: ServiceState) -> Bool { EtcdCalls.mustLeave(state) }
 

@@ -38,4 +38,34 @@ import Testing
     node.driver.turn(after: .seconds(acknowledges ? 0 : 1))
     #expect(node.driver.server.isStopped)
   }
+
+  @Test func onlyIdleConnectionGetsHourToLogIn() throws {
+    var node = try SingleNode(users: ["app": ["write a"]])
+    let unfinished: [[UInt8]] = [
+      Self.ping(), Self.ping().dropLast(), [0, 0, 1, 1, 0, 0, 0, 0, 1, 0x83],
+      GRPCFrames.calls(.authenticate, [0]), GRPCFrames.calls(.put, [0, 0]).dropLast(),
+    ]
+    let spare = try connect(to: &node)
+    let others = try unfinished.map { _ in try connect(to: &node) }
+    node.wait(seconds: 40)
+    node.driver.blockedConnections = [others[0]]
+    for (id, bytes) in zip(others, unfinished) { node.driver.receive(bytes, on: id) }
+    node.driver.receive(Self.ping(), on: spare)
+    node.wait(seconds: 3)
+    #expect(node.driver.closed.isEmpty)
+    node.wait(seconds: 3)
+    #expect(node.driver.closed == others)
+    node.driver.turn(after: .seconds(3550))
+    #expect(node.driver.server.hasConnection(spare))
+    node.wait(seconds: 11)
+    #expect(!node.driver.server.hasConnection(spare))
+  }
+
+  @Test func spareConnectionsAreEvictedForUsers() throws {
+    var node = try SingleNode(users: ["app": ["write a"]]) { $0.connectionLimit = 20 }
+    for _ in 0..<30 { _ = try connect(to: &node) }
+    node.wait(seconds: 10)
+    let users = try (0..<10).map { _ in try node.connect(as: "app") }
+    #expect(users.allSatisfy(node.driver.server.hasConnection) && node.driver.closed.count > 20)
+  }
 }

@@ -13,6 +13,8 @@ extension Server {
   /// The most that an unauthenticated connection may buffer, which is enough for an HTTP request
   /// head or an HTTP/2 frame.
   static let maxUnauthenticatedBufferBytes = 20 << 10
+  /// The time for which a spare connection may stay open without logging in.
+  private static let spareConnectionTimeout = Duration.seconds(3600)
 
   /// Gives the gate the current user table if it has changed or a token has expired.
   mutating func refreshGate() {
@@ -130,6 +132,18 @@ extension Server {
 
   mutating func didServePublicRequest(on id: ConnectionID) {
     handle(.didServePublicRequest(until: now.advanced(by: settings.frameTimeout)), on: id)
+  }
+
+  /// Restarts a stranger's time to log in if its connection is spare and has nothing buffered.
+  ///
+  /// The first request on that connection therefore gets about as long as one on a new connection.
+  mutating func extendLoginDeadline(of id: ConnectionID) {
+    guard connections[id].admission.isStranger, connections[id].codec.isSpare,
+      !connections[id].flow.isReadable, !connections[id].flow.hasBufferedInput,
+      connections[id].outbox.pendingByteCount == 0,
+      now < connections[id].accountChangedAt.advanced(by: Self.spareConnectionTimeout)
+    else { return }
+    handle(.didIdle(until: now.advanced(by: settings.handshakeTimeout)), on: id)
   }
 
   /// Returns how many more bytes the connection may buffer before it authenticates.

@@ -22,6 +22,8 @@ struct Admission: Sendable {
     /// The peer has proved that it is a member, or the evidence for that has changed.
     case didIdentifyMember(NodeID, PeerEvidence)
     case didServePublicRequest(until: Instant)
+    /// The client keeps the connection as a spare, and has had no request to log in with.
+    case didIdle(until: Instant)
     /// The client belongs to a user. It has no credential if none has needed a check.
     case didAdmit(AccountID, Credential?)
     /// The client's credential is gone, or its user has no room for it.
@@ -98,6 +100,7 @@ struct Admission: Sendable {
       .member(id, evidence)
     case (.anonymous, .didServePublicRequest(let deadline)), (.client, .didRevoke(let deadline)):
       .anonymous(until: deadline)
+    case (.anonymous(let old), .didIdle(let new)): .anonymous(until: max(old, new))
     case (.probing, .didServePublicRequest), (.client, .didServePublicRequest),
       (.anonymous, .didRevoke):
       state

@@ -68,6 +68,7 @@ enum ConnectionProtocol: Sendable {
   }
 
   var servesProbes: Bool { codec.map { type(of: $0).servesProbes } ?? false }
+  var isSpare: Bool { codec?.isSpare ?? false }
   var isAwaitingWorker: Bool { codec?.isAwaitingWorker ?? false }
   var isAwaitingShutdownAcknowledgment: Bool { codec?.isAwaitingShutdownAcknowledgment ?? false }
 

@@ -93,6 +93,9 @@ package struct HTTP2Connection: Sendable {
   /// The number of open streams.
   package var streamCount: Int { streams.count }
 
+  /// Whether the handshake is complete, and no stream, header block, or skipped frame is open.
+  var isIdle: Bool { state == .frames && streams.count == 0 && discardedByteCount == 0 }
+
   /// The size of the buffered response data and partial headers.
   var heldByteCount: Int { bufferByteCount + partialHeaderBlock.count }
 
