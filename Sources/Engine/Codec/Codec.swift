@@ -86,6 +86,9 @@ package struct CodecContext: Sendable {
   package var isInputBacklogged = false
   /// Whether the current connection uses TLS.
   package var isEncrypted = false
+  #if INJECTED_BUGS
+  package var injectedBug: FrontendBug?
+  #endif
 
   package init(now: Instant, clusterTime: ClusterTime, random: SplitMix64) {
     self.now = now

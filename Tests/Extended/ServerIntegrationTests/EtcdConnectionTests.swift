@@ -1,5 +1,6 @@
 import RoostBase
 @testable import RoostEtcd
+@testable import RoostSimulation
 import RoostServer
 import RoostWire
 import Testing
@@ -15,6 +16,32 @@ import Testing
     node.driver.receive(GRPCFrames.preface(window: 1 << 20), on: id)
     node.settle()
     return id
+  }
+
+  @Test func answersOverlappingProgressRequestsInOrderDuringWrites() throws {
+    var node = try SingleNode()
+    let id = try node.open(sending: "")
+    var channel = SimulatedGRPCChannel(streamWindow: 65_535, token: nil)
+    let stream = channel.open("Watch/Watch")
+    var create = ProtobufMessage()
+    create.add(1, bytes: Array("k".utf8))
+    channel.send(create.wrapped(inField: 1), on: stream, isLast: false)
+    for turn in 0..<60 {
+      for _ in 0..<3 where turn % 10 == 3 {
+        channel.send(ProtobufMessage().wrapped(inField: 3), on: stream, isLast: false)
+      }
+      let put = node.frame(.put("k"))
+      node.driver.receive(channel.takeOutput(), on: id)
+      node.driver.receive(put, on: node.owner)
+      node.driver.turn(after: .milliseconds(20))
+    }
+    var revisions: [Revision] = []
+    var notificationCount = 0
+    for case .message(_, let response) in try channel.receive(node.driver.takeSent(on: id)) {
+      revisions.append(try response.message(1).revision(3))
+      if response.integer(2) == .max { notificationCount += 1 }
+    }
+    #expect(revisions == revisions.sorted() && revisions.count > 70 && notificationCount == 18)
   }
 
   @Test(arguments: [true, false])

@@ -111,6 +111,8 @@ struct WatchCall: EtcdCall {
   private var submittedProgressCount = 0
   /// The number of progress requests that need another native request.
   private var waitingProgressCount = 0
+  /// The highest revision of the events and periodic notifications that the stream has delivered.
+  private var deliveredRevision = Revision.zero
   private var writer: RevisionWriter?
   /// The pending events of a new watch that must wait for the writer.
   private var postponedEvents: ArraySlice<(event: EncodedWatchEvent, internalID: UInt32)> = []
@@ -285,14 +287,24 @@ struct WatchCall: EtcdCall {
       guard watches.values.allSatisfy({ $0.options.startRevision <= next.rawValue }) else {
         throw .futureRevision
       }
+      #if INJECTED_BUGS
+      if turn.context.injectedBug == .progressGoesBackward { deliveredRevision = .zero }
+      #endif
+      // Newer events can overtake the reply to a request that was submitted in the middle of the
+      // server's turn. Timers fire before a turn applies entries, so the next reply is current.
+      guard next > deliveredRevision else { return retryProgress(count, at: turn.context.now) }
       // All events before revision `next` have already been sent.
       for _ in 0..<count { send(-1, at: Revision(next.rawValue - 1), &turn) { _ in } }
       requestProgress(&turn)
     } catch {
       guard [.tooManyRequests, .noLeader, .futureRevision].contains(error) else { throw error }
-      waitingProgressCount = min(waitingProgressCount + count, Self.maxProgressRequests)
-      timerDeadline = turn.context.now.advanced(by: Self.progressRetryDelay)
+      retryProgress(count, at: turn.context.now.advanced(by: Self.progressRetryDelay))
     }
+  }
+
+  private mutating func retryProgress(_ count: Int, at deadline: Instant) {
+    waitingProgressCount = min(waitingProgressCount + count, Self.maxProgressRequests)
+    timerDeadline = deadline
   }
 
   mutating func handleTimer(_ turn: inout EtcdTurn) { requestProgress(&turn) }
@@ -456,6 +468,7 @@ struct WatchCall: EtcdCall {
     }
     guard var watch = watches.removeValue(forKey: internalID) else { return }
     let revision = encodedEvent.revision
+    deliveredRevision = max(deliveredRevision, revision)
     let changes = encodedEvent.changes
     let wasPartial = watch.partial != nil
     guard !watch.options.allowsFragments, wasPartial || encodedEvent.hasMore else {
