@@ -160,7 +160,7 @@ private struct BugSearch {
 
   private func isWorthRunning(_ seed: UInt64, bug: String) -> Bool {
     let plan = SimulationRecipe(seed: seed, seconds: seconds).plan
-    return InjectedBug(bug)?.affectsOnlyClients == true ? plan.hasDiskIncident : plan.isCompact
+    return InjectedBug(bug)?.isWorthSearching(with: plan) == true
   }
 
   private func passesWithoutBug(_ model: ExplorationModel, rounds: Int) -> Bool {

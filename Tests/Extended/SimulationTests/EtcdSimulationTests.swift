@@ -47,6 +47,7 @@ import Testing
   @Test(.slow) func survivesFailoverWithAuthAndSmallPages() {
     var unreached: [CoverageMark] = [
       .etcdTransactionCompleted, .etcdLeaseRenewed, .etcdWatchResumed, .etcdWatchProgressed,
+      .etcdCompacted,
     ]
     for seed in UInt64(1)...8 where !unreached.isEmpty {
       let plan = Self.makeFailoverPlan(seed: seed)
@@ -118,6 +119,38 @@ import Testing
       }
     }
     #expect(readCount > 5 && writeCount > 5)
+  }
+
+  @Test func watchCheckerNamesViolatedGuarantee() {
+    func put(_ key: UInt8, at revision: UInt64, created: UInt64? = nil) -> WatchEvent.Change {
+      let revisions = (Revision(created ?? revision), Revision(revision))
+      let entry = KeyValue(key: [key], value: [], revisions: revisions, version: 1)
+      return WatchEvent.Change(isRemoval: false, entry: entry)
+    }
+    let all = [put(1, at: 2), put(2, at: 3), put(3, at: 4), put(4, at: 4)]
+    let record = ChangeRecord(observing: ReplicatedState(), containing: all.map(\.entry))
+    let withPrevious = WatchEvent.Change(
+      isRemoval: false,
+      entry: all[0].entry,
+      previous: all[1].entry
+    )
+    let cases: [([WatchEvent.Change], progress: UInt64, EtcdWatchChecker.Guarantee?)] = [
+      (all, 4, nil), ([all[1], all[0]], 3, .ordered), ([all[0], all[0]], 2, .unique),
+      ([all[0], all[2], all[3]], 4, .reliable), (all.dropLast(), 4, .atomic),
+      ([all[1]], 3, .resumable), (all, 3, .bookmarkable), ([all[0]], 3, .bookmarkable),
+      ([withPrevious], 2, .previousValue), ([put(1, at: 2, created: 1)], 2, .creation),
+      ([put(9, at: 2)], 2, .filter),
+    ]
+    for (changes, progress, expected) in cases {
+      let request = WatchRequest(watch: 0, range: KeyRange(from: [1], to: [9]))
+      var watch = RecordedWatch(client: 0, generation: 0, request: request, knownRevision: .zero)
+      var checker = EtcdWatchChecker()
+      checker.isResuming = true
+      let violation =
+        checker.check(changes, of: &watch, in: record)
+        ?? checker.check(progress: Revision(progress), of: &watch, in: record)
+      #expect(violation?.guarantee == expected)
+    }
   }
 
   @Test func leaseMustNotEndEarlyOrReturn() {

@@ -1,4 +1,6 @@
+import RoostServer
 import RoostStorage
+package import RoostCodec
 package import RoostJournal
 package import RoostRaft
 package import RoostReplica
@@ -12,6 +14,7 @@ package enum InjectedBug: Equatable, Sendable {
   case replica(ReplicaBug)
   case state(StateBug)
   case journal(JournalBug)
+  case frontend(FrontendBug)
   case driver(DriverBug)
   case client(ClientBug)
   case lifecycle(LifecycleBug)
@@ -22,6 +25,7 @@ package enum InjectedBug: Equatable, Sendable {
       + ReplicaBug.allCases.map { ("replica." + $0.rawValue, .replica($0)) }
       + StateBug.allCases.map { ("state." + $0.rawValue, .state($0)) }
       + JournalBug.allCases.map { ("journal." + $0.rawValue, .journal($0)) }
+      + FrontendBug.allCases.map { ("frontend." + $0.rawValue, .frontend($0)) }
       + DriverBug.allCases.map { ("driver." + $0.rawValue, .driver($0)) }
       + ClientBug.allCases.map { ("client." + $0.rawValue, .client($0)) }
       + LifecycleBug.allCases.map { ("lifecycle." + $0.rawValue, .lifecycle($0)) }
@@ -33,11 +37,21 @@ package enum InjectedBug: Equatable, Sendable {
   }
 
   /// Whether the cluster stays available despite the bug, so that only an incident reveals it.
-  package var affectsOnlyClients: Bool {
+  var affectsOnlyClients: Bool {
     [
       .replica(.stuckNodeKeepsClients), .replica(.stuckNodeForwardsWrites),
       .client(.keepsConnectionToStaleNode),
     ].contains(self)
+  }
+
+  /// Returns whether `plan` is of the kind that finds the bug in the least time.
+  package func isWorthSearching(with plan: SimulationPlan) -> Bool {
+    if case .frontend = self {
+      // The requests must share a turn with a commit, which is likelier if turns start late.
+      let hasLateTurns = plan.turnDelay.upperBound > SimulationPlan.millisecond
+      return hasLateTurns && plan.httpClients.contains { $0.behavior == .etcd }
+    }
+    return affectsOnlyClients ? plan.hasDiskIncident : plan.isCompact
   }
 
   /// Whether this build supports bug injection.
@@ -84,6 +98,12 @@ package enum InjectedBug: Equatable, Sendable {
     }
     #endif
     return work
+  }
+
+  static func inject(_ bug: InjectedBug?, into server: inout Server) {
+    #if INJECTED_BUGS
+    if case .frontend(let bug) = bug { server.inject(bug) }
+    #endif
   }
 
   static func inject(_ bug: InjectedBug?, into replica: inout Replica) {

@@ -106,6 +106,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case etcdLeaseRenewed = "etcd lease renewed"
   case etcdWatchResumed = "etcd watch resumed after a disconnect"
   case etcdWatchProgressed = "etcd watch reported its progress"
+  case etcdCompacted = "etcd client compacted the history"
   case malformedRequestRejected = "malformed HTTP request rejected"
   case lockLossReported = "client notified of a possible lock loss"
   case lockLostWithSession = "lock released by session expiry"

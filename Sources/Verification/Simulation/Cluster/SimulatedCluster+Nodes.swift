@@ -147,7 +147,7 @@ extension SimulatedCluster {
       lastPositionBeforeCorruption: recovery.lastPositionBeforeCorruption ?? .start,
       now: localTime
     )
-    process.withServer(restoreClientMemory)
+    process.withServer(prepareServer)
     node.process = process
     node.identity = process.initialIdentity
     if process.server.awaitsConfiguredBackup { process.server.didLoadBackup(load(backupFile)) }
@@ -192,6 +192,11 @@ extension SimulatedCluster {
     default: break
     }
     return initialState
+  }
+
+  private func prepareServer(_ server: inout Server) {
+    restoreClientMemory(of: &server)
+    InjectedBug.inject(plan.bug, into: &server)
   }
 
   /// Returns a node's server settings.

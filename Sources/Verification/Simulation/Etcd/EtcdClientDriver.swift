@@ -2,7 +2,7 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// Drives an etcd client that makes one call at a time and runs a watch on the same connection.
+/// Drives an etcd client that makes one call at a time and runs watches on the same connection.
 ///
 /// The client never retries a call, because etcd's protocol has no request IDs. After an error that
 /// isn't the call's result, it sends the next call to another endpoint.
@@ -19,6 +19,7 @@ final class EtcdClientDriver: TextClientDriver {
     case keyValue(index: Int, historyIndex: Int?)
     case lease(LeaseMethod)
     case snapshot
+    case compaction
   }
 
   private struct PendingCall {
@@ -44,7 +45,7 @@ final class EtcdClientDriver: TextClientDriver {
   private var channel: SimulatedGRPCChannel?
   private var pendingCall: PendingCall?
   private var lease: SimulatedEtcdLease?
-  private var watch: SimulatedEtcdWatch?
+  private var watches: [SimulatedEtcdWatch] = []
   private var watchStream: UInt32?
   private var lastRevision = Revision.zero
 
@@ -64,7 +65,7 @@ final class EtcdClientDriver: TextClientDriver {
         token: cluster.plan.hasUsers ? adminToken : nil
       )
     }
-    maintainWatch()
+    maintainWatches()
     if cluster.isWorkloadRunning {
       makeCall()
       schedule(.timeout, after: Self.responseTimeout)
@@ -95,9 +96,7 @@ final class EtcdClientDriver: TextClientDriver {
     case 2...4:
       var read = EtcdKVRequest.randomRead(&client.random)
       if client.random.chance(1, in: 4) {
-        read.revision = Revision(
-          lastRevision.rawValue - min(lastRevision.rawValue, client.random.below(20))
-        )
+        read.revision = recentRevision()
       } else {
         read.isSerializable = client.random.chance(1, in: 4)
       }
@@ -106,8 +105,16 @@ final class EtcdClientDriver: TextClientDriver {
     // The operator's backups, which follow the faults, must not have to wait for this one.
     case 8 where !cluster.faults.isHealed && client.random.chance(1, in: 10):
       start(.snapshot, "Maintenance/Snapshot", ProtobufMessage())
+    case 9 where !cluster.faults.isHealed && client.random.chance(1, in: 4):
+      var request = ProtobufMessage()
+      request.add(1, revision: recentRevision())
+      start(.compaction, "KV/Compact", request)
     default: start(.randomWrite(value, &client.random), value)
     }
+  }
+
+  private func recentRevision() -> Revision {
+    Revision(lastRevision.rawValue - min(lastRevision.rawValue, client.random.below(20)))
   }
 
   private func makeLeaseCall(_ value: [UInt8]) {
@@ -203,6 +210,7 @@ final class EtcdClientDriver: TextClientDriver {
       switch (call.kind, call.response) {
       case (.snapshot, _): checkSnapshot(call.file)
       case (_, nil): throw .invalid("number of response messages")
+      case (.compaction, _): cluster.hit(.etcdCompacted)
       case (.lease(let method), let response?):
         handleLeaseResponse(response, to: method, sentAt: call.startedAt)
       case (.keyValue(let index, let historyIndex), let response?):
@@ -284,6 +292,7 @@ final class EtcdClientDriver: TextClientDriver {
     if usesLease, text.hasSuffix("lease not found") { return observeLease(exists: false) }
     // History is short in most runs, so it can even be compacted between the pages of a range.
     if isRange, text.hasSuffix("has been compacted") { return }
+    if case .compaction = call.kind, text.hasSuffix("has been compacted") { return }
     // A disk can be full until the faults end, and the quota model checks the other rejections.
     let mayBeFull = !call.mustSucceed || cluster.checker.quotas.rejectionCount > 0
     // With small limits, the deduplication table can fill up at any time.
@@ -300,7 +309,7 @@ final class EtcdClientDriver: TextClientDriver {
   private func recordProgress(of call: PendingCall, isComplete: Bool) {
     var callClass = RecoveryChecker.CallClass.write
     switch call.kind {
-    case .snapshot: return
+    case .snapshot, .compaction: return
     case .lease(let method): if method == .timeToLive { callClass = .read }
     case .keyValue(let index, _):
       guard case .range(let read) = calls[index].request else { break }
@@ -331,34 +340,53 @@ final class EtcdClientDriver: TextClientDriver {
 
   // MARK: Watches
 
-  /// Starts the watch if it isn't running, and otherwise sometimes requests its progress.
-  private func maintainWatch() {
-    if let watchStream {
-      guard watch?.isCreated == true, client.random.chance(1, in: 8) else { return }
-      channel?.send(ProtobufMessage().wrapped(inField: 3), on: watchStream, isLast: false)
-      return
+  /// Starts the watches if they aren't running, and sometimes requests their progress.
+  private func maintainWatches() {
+    if watches.isEmpty {
+      for _ in 0..<client.random.draw(from: 1...2) {
+        watches.append(SimulatedEtcdWatch(for: client, from: .zero, in: cluster))
+      }
     }
-    if watch == nil { watch = SimulatedEtcdWatch(for: client, from: .zero, in: cluster) }
-    watchStream = channel?.open("Watch/Watch")
-    guard let watchStream, let request = watch?.makeCreateRequest(in: cluster) else { return }
-    channel?.send(request, on: watchStream, isLast: false)
+    var requests: [ProtobufMessage] = []
+    if watchStream == nil {
+      watchStream = channel?.open("Watch/Watch")
+      for index in watches.indices {
+        requests.append(watches[index].makeCreateRequest(in: cluster))
+      }
+    }
+    if client.random.chance(1, in: 3) {
+      let count = Int(client.random.draw(from: 1...3))
+      requests += repeatElement(ProtobufMessage().wrapped(inField: 3), count: count)
+    }
+    guard let watchStream else { preconditionFailure("channel must be open") }
+    for request in requests { channel?.send(request, on: watchStream, isLast: false) }
   }
 
   private func handleWatchResponse(_ response: ProtobufMessage) throws(WireError) {
-    guard let current = watch, let stream = watchStream else { return }
-    guard response.flag(4) else {
-      guard let problem = try watch?.handle(response, in: cluster) else { return }
-      return cluster.reportViolation("watch", "client \(client.index + 1)'s etcd watch \(problem)")
+    let id = response.integer(2)
+    // The answer to a progress request has the ID -1, and applies to every confirmed watch.
+    let isBroadcast = id == .max && !response.flag(4)
+    let recipients = watches.indices.filter {
+      isBroadcast ? watches[$0].isCreated : watches[$0].id == id
     }
+    guard isBroadcast || !recipients.isEmpty else { throw .invalid("watch ID") }
+    for index in recipients {
+      if response.flag(4) { return replaceWatch(at: index, canceledBy: response) }
+      guard let problem = try watches[index].handle(response, in: cluster) else { continue }
+      cluster.reportViolation("watch", "client \(client.index + 1)'s etcd watch \(problem)")
+    }
+  }
+
+  private func replaceWatch(at index: Int, canceledBy response: ProtobufMessage) {
+    let current = watches[index]
     let compactRevision = response.revision(5)
     guard compactRevision > current.nextRevision else {
       return report("lost its watch at \(current.nextRevision), compacted to \(compactRevision)")
     }
     cluster.hit(.watchCompacted)
     cluster.watches[current.index].isFinished = true
-    watch = SimulatedEtcdWatch(for: client, from: compactRevision, in: cluster)
-    channel?.cancel(stream)
-    watchStream = nil
+    watches[index] = SimulatedEtcdWatch(for: client, from: compactRevision, in: cluster)
+    if let stream = watchStream.take() { channel?.cancel(stream) }
   }
 
   // MARK: Connections
