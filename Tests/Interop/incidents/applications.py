@@ -147,6 +147,14 @@ def etcdctl_lock(app):
     hand_over_lock(app, command, lambda key: key in app.trial.keys, has_expired)
 
 
+def etcd3_with_debian_grpcio(app):
+    app.follow("/usr/bin/python3", "-IB", PYTHON[-1], "etcd3_renewals", USER, PASSWORD)
+
+
+def etcd3_with_current_grpcio(app):
+    app.follow(*PYTHON, "etcd3_renewals", USER, PASSWORD)
+
+
 def patroni_settings(app, directory):
     account = {"username": "postgres"}
     return {
@@ -216,6 +224,7 @@ class Client(NamedTuple):
     control: str | None = None
     # A client that reconnects to a random member needs several copies for a failure to be likely.
     copies: int = 1
+    phases: tuple[str, ...] = ("during", "after")
     # The host, if the client doesn't share one with the others.
     host: int | None = None
     # The key in ROUTES, if this is one of Roost's own network clients. Other clients get the list.
@@ -245,6 +254,10 @@ CLIENTS = {
     "etcdctl-lock": Client(etcdctl_lock, "etcd", copies=3),
     "etcd3gw-calls": Client(python("etcd3gw_calls"), "etcd"),
     "etcd3gw-watch": Client(python("etcd3gw_watch", CLOCK_KEY), "etcd"),
+    # These know only the affected member, so they have to work only once it is back. Unlike Roost,
+    # etcd also renews their leases while that member's disk hangs, as ETCD.md says.
+    "etcd3-debian": Client(etcd3_with_debian_grpcio, "etcd", copies=3, phases=("after",)),
+    "etcd3-current": Client(etcd3_with_current_grpcio, "etcd", copies=2, phases=("after",)),
     "patroni": Client(patroni, "etcd"),
     "redis-lock": Client(python("redis_lock")),
     "redis-worker": Client(redis_worker),

@@ -102,6 +102,26 @@ def etcd3gw_watch(key):
         emit(event["kv"]["value"].decode())
 
 
+def etcd3_renewals(user, password):
+    """Uses the first member, because python-etcd3 takes only one address."""
+    import etcd3
+    import grpc
+
+    def request():
+        [response] = lease.refresh()
+        assert response.TTL > 0, "the lease has expired"
+        time.sleep(WORK_SECONDS)
+
+    # By default, gRPC waits for up to two minutes before it reconnects.
+    options = [("grpc.max_reconnect_backoff_ms", 10_000)]
+    login = {"ca_cert": CA, "user": user, "password": password}
+    client = etcd3.client(*HOSTS[0], timeout=60, grpc_options=options, **login)
+    lease = client.lease(600)
+    client.timeout = 5
+    # The library translates only some of gRPC's status codes.
+    repeat(request, (etcd3.Etcd3Exception, grpc.RpcError))
+
+
 def redis_client():
     """Follows Docs/reference/REDIS.md."""
     from redis import Sentinel

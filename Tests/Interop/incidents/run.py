@@ -142,7 +142,7 @@ def print_table(cells, options):
 
 
 def evaluate(results, shared, options):
-    """Returns the text of each cell, and prints the reason for each failure of Roost's own."""
+    """Returns the text of each cell, and prints the reason for each failure that isn't listed."""
     cells = {(client, name): "ERROR" for client in options.clients for name in options.incidents}
     for client, name in [cell for cell in cells if cell[1] in results]:
         phases = results[name][client]
@@ -151,6 +151,8 @@ def evaluate(results, shared, options):
         label = classify(failures, shared_phases)
         if label == "control" and ("during", client, name) in LIMITATIONS:
             label = "known"
+        if options.control and label:
+            label = "control"
         if options.control and shared_phases - set(failures):
             label = "FIXED"
         cells[client, name] = label or f"{max(phases.values()):.0f}"

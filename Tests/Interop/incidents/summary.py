@@ -13,6 +13,7 @@ COLUMNS = {
     "python": "Python",
     "etcdctl": "`etcdctl`",
     "etcd3gw": "etcd3gw",
+    "etcd3": "python-etcd3",
     "patroni": "Patroni",
     "redis": "redis-py",
 }

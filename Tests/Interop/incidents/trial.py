@@ -183,12 +183,13 @@ class Trial:
         """Requires every client to recover, counting from now."""
         report(f"judging the phase '{phase}'")
         self.judged_phase_count += 1
-        apps = self.applications.values()
+        clients = [name for name, client in self.clients.items() if phase in client.phases]
+        apps = [app for app in self.applications.values() if app.client in clients]
         awaited = {app.name for app in apps if (phase, app.client) not in self.excused}
         min_seconds = max(min_seconds, MIN_PHASE_SECONDS)
         results = self.measure(awaited, min_seconds, RECOVERY_SECONDS, STEADY_SECONDS)
         report(results)
-        for client in self.clients:
+        for client in clients:
             copies = [results[app.name] for app in apps if app.client == client]
             failures = [result for result in copies if isinstance(result, str)]
             self.results[client][phase] = failures[0] if failures else max(copies)
