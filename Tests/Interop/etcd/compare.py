@@ -15,7 +15,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
 
 from differential import differences
 from differential.comparison import Comparison, Mismatch
-from differential.servers import start_servers
+from differential.servers import PREFIX, start_servers
 from differential.workload import Workload
 from node_processes import BIN, ETCD, ROOT
 
@@ -52,6 +52,7 @@ def main():
         comparison = Comparison(servers, generator)
         try:
             Workload(comparison, generator).run(options.calls)
+            comparison.compare_batching(PREFIX + b"batch")
         except Mismatch as mismatch:
             print(f"FAILED at call {comparison.counts.total()}: {mismatch}")
             sys.exit(f"to reproduce: {sys.argv[0]} {flags} --calls {options.calls}")

@@ -418,10 +418,10 @@ struct WatchCall: EtcdCall {
     send(id, at: .zero, &turn) { output in
       output.append(field: 4, true)
       // A compact revision of zero means that the user lost permission to read the range.
-      if compactRevision > .zero { output.append(field: 5, compactRevision.rawValue) }
-      let reason =
-        compactRevision > .zero ? EtcdError.compacted : EtcdError(Failure(.permissionDenied))
-      output.append(field: 6, reason.message)
+      guard compactRevision == .zero else {
+        return output.append(field: 5, compactRevision.rawValue)
+      }
+      output.append(field: 6, EtcdError(Failure(.permissionDenied)).message)
     }
   }
 

@@ -4,6 +4,7 @@ import collections
 import difflib
 import itertools
 import queue
+from concurrent.futures import ThreadPoolExecutor
 
 from . import api, differences
 from .api import Error, pb
@@ -15,6 +16,15 @@ MAX_FRAGMENT_SIZE = 4 << 20
 GATEWAY_SHARE = 0.2
 # The gateway's limit on a request's size applies to its JSON, so larger ones use gRPC.
 MAX_GATEWAY_REQUEST_SIZE = 1 << 20
+# As in etcd, the responses to these have the member's own revision, which can lag on a follower.
+LOCAL_HEADER_REQUESTS = (
+    pb.CompactionRequest,
+    pb.LeaseGrantRequest,
+    pb.LeaseRevokeRequest,
+    pb.LeaseKeepAliveRequest,
+    pb.LeaseTimeToLiveRequest,
+    pb.LeaseLeasesRequest,
+)
 
 
 def describe(value, indent=""):
@@ -75,6 +85,8 @@ class WatchReader:
         self.last_responses = {}
         # The watches that asked for fragments.
         self.fragmented = set()
+        # The revision in the header of each response with events.
+        self.header_revisions = []
 
     def read(self):
         try:
@@ -92,6 +104,7 @@ class WatchReader:
             return
         self.events[response.watch_id] += response.events
         first, last = (response.events[index].kv.mod_revision for index in (0, -1))
+        self.header_revisions.append(response.header.revision)
         previous, was_fragment = self.last_responses.get(response.watch_id, (0, False))
         self.last_responses[response.watch_id] = last, response.fragment
         if first == previous and not was_fragment:
@@ -170,7 +183,9 @@ class Comparison:
         roost, etcd = self.clients(node, as_admin)
         if self.uses_gateway(request):
             roost, etcd = GatewayClient(roost), GatewayClient(etcd)
-        if any(part.serializable for part in api.parts(request, pb.RangeRequest)):
+        if isinstance(request, LOCAL_HEADER_REQUESTS) or any(
+            part.serializable for part in api.parts(request, pb.RangeRequest)
+        ):
             self.synchronize(node)
         actual = roost.call(request)
         if differences.is_documented_rejection(request, actual, self.read):
@@ -209,6 +224,7 @@ class Comparison:
     def probe_lease(self, request):
         """Compares a grant whose lease may expire at any time or has a generated ID."""
         node = self.choose_node(request)
+        self.synchronize(node)
         requests = request, differences.for_etcd(request)
         responses = [client.call(grant) for client, grant in zip(self.clients(node), requests)]
         for client, response in zip(self.clients(node), responses):
@@ -222,7 +238,6 @@ class Comparison:
     def create_watch(self, request):
         """Compares the responses to a new watch, and returns it unless it was canceled."""
         node = self.choose_node(request)
-        self.synchronize(node)
         readers = self.readers[node]
         if (
             self.servers.options.auth
@@ -246,12 +261,27 @@ class Comparison:
         if not 0 < request.start_revision < self.compacted:
             return Watch(request, node, response.watch_id, readers, self.compacted)
         actual, expected = (reader.next_notice() for reader in readers)
-        if getattr(actual, "cancel_reason", "").endswith("has been compacted"):
-            differences.tolerate("compacted-watch")
-            actual.cancel_reason = ""
         self.expect_equal(request, node, actual, expected)
         self.close_gateway_streams(readers)
         return None
+
+    def compare_batching(self, key, count=20):
+        """Requires one response per revision for concurrent puts, which may commit together."""
+        request = pb.WatchCreateRequest(key=key)
+        node = self.choose_node(request)
+        for transport in (lambda client: client), GatewayClient:
+            readers = [WatchReader(transport(client)) for client in self.clients(node)]
+            created = self.exchange(request, node, readers, pb.WatchRequest(create=request))
+            self.revision = created.header.revision + count
+            with ThreadPoolExecutor(count) as pool:
+                for client in self.clients(node):
+                    list(pool.map(client.call, [pb.PutRequest(key=key)] * count))
+            for reader in readers:
+                reader.take_events(created.watch_id, self.revision)
+                reader.stream.close()
+            actual, expected = (reader.header_revisions for reader in readers)
+            if actual != expected:
+                raise Mismatch(request, node, actual, expected)
 
     def close_gateway_streams(self, readers):
         """Closes a watch's streams if they are its own, and returns whether they were."""
@@ -270,6 +300,7 @@ class Comparison:
         self.exchange(request, watch.node, watch.readers, pb.WatchRequest(create=request))
 
     def exchange(self, request, node, readers, message):
+        self.synchronize(node)
         for reader, version in zip(readers, (message, differences.for_etcd(message))):
             reader.stream.send(version)
         actual, expected = (reader.next_notice() for reader in readers)

@@ -27,7 +27,6 @@ NAMES = [
     "overlapping-writes",
     "sort-ties",
     "sort-without-order",
-    "header-revision",
     "maximum-ttl",
     "watch-batching",
     "permission-checks",
@@ -37,8 +36,9 @@ NAMES = [
     "lock-errors",
     "maintenance-fields",
 ]
-# Two of these are never counted. Watches are always compared as lists of events (watch-batching),
-# and the workload doesn't send the fields that etcd's versions disagree on (invalid-fields).
+# Two of these are never counted. A watch that may be behind is compared as a list of events
+# (watch-batching), and the workload omits the fields that etcd's versions disagree on
+# (invalid-fields).
 
 # The number of times that each difference was observed.
 observed = collections.Counter()
@@ -230,10 +230,7 @@ def reconcile(request, actual, expected):
                 kv.lease = 0
         if request.sort_target and actual.kvs != expected.kvs:
             reconcile_ties(request, actual, expected)
-    elif not isinstance(request, (pb.PutRequest, pb.DeleteRangeRequest)):
-        if 0 < actual.header.revision < expected.header.revision:
-            tolerate("header-revision")
-            actual.header.revision = expected.header.revision
+    else:
         reconcile_leases(actual, expected)
 
 
