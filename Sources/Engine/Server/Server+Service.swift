@@ -29,7 +29,10 @@ extension Server {
   }
 
   /// Returns the error that makes a frontend's request either end or wait on an unavailable node.
+  ///
+  /// A request that a stopping leader has rejected waits for the next leader.
   mutating func replacement(for error: ErrorCode, of ticket: ClientTicket) -> ErrorCode {
+    if error == .shuttingDown, !context.node.isStopping { return .notLeader }
     switch context.node.service {
     case .serving, .leaderless: return error
     case .unavailable(let code, _, _):

@@ -439,6 +439,8 @@ package struct EtcdCodec: ConnectionCodec {
 
   private mutating func fail(_ stream: UInt32, _ failure: EtcdError, _ outbox: inout Outbox) {
     let hasSentHeaders = startedStreams.remove(stream) != nil
+    // A shutdown can also begin between a unary call's headers and its message.
+    if failure == .stopped, !hasSentHeaders { return connection.refuse(stream, into: &outbox) }
     let block = GRPCHead.failureTrailers(
       failure.code.rawValue,
       failure.message,

@@ -57,6 +57,7 @@ package struct EtcdError: Error, Hashable, Sendable {
   static let futureRevision = etcd(.outOfRange, "mvcc: required revision is a future revision")
   static let tooManyRequests = etcd(.resourceExhausted, "too many requests")
   static let noLeader = etcd(.unavailable, "no leader")
+  static let stopped = etcd(.unavailable, "server stopped")
   static let connectionClosing = EtcdError(.unavailable, "roost: the connection is closing")
   static let lostLeader = etcd(
     .unavailable,
@@ -92,7 +93,7 @@ package struct EtcdError: Error, Hashable, Sendable {
       case .notMember, .diverged, .replicaTooStale:
         EtcdError(.unavailable, "roost: \(failure.code.message)")
       case .clusterStateChanged: .etcd(.unavailable, "leader changed")
-      case .shuttingDown: .etcd(.unavailable, "server stopped")
+      case .shuttingDown: .stopped
       case .leadershipLost, .timedOut, .oneShotExpired, .alreadyAcknowledged, .sessionExpired:
         .lostLeader
       case .notAuthenticated: .invalidToken

@@ -48,8 +48,15 @@ import Testing
   func shutdownAnswersCallsInFlightUntilPingIsAcknowledged(acknowledges: Bool) throws {
     var node = try SingleNode()
     let ids = try EtcdMethod.allCases.map { _ in try connect(to: &node) }
+    let started = try connect(to: &node)
+    node.driver.receive(GRPCFrames.calls(.put, []), on: started)
+    node.settle()
     node.driver.server.beginShutdown()
+    let put = GRPCFrames.data(GRPCFrames.message(GRPCFrames.field(1, "k")))
+    node.driver.receive(put + Self.ping(flags: 1), on: started)
     for _ in 0..<5 { node.driver.turn(after: .milliseconds(20)) }
+    let refusal = "\0\0\u{4}\u{3}\0\0\0\0\u{1}\0\0\0\u{7}"
+    #expect(node.takeText(on: started).hasSuffix(refusal))
     let newcomer = try connect(to: &node)
     #expect(node.driver.closed == [newcomer] && node.takeText(on: newcomer) == "")
     for (id, method) in zip(ids, EtcdMethod.allCases) {
@@ -58,7 +65,6 @@ import Testing
       node.driver.receive(GRPCFrames.calls(method, GRPCFrames.message()), on: id)
       if acknowledges { node.driver.receive(Self.ping(flags: 1), on: id) }
       node.settle()
-      let refusal = "\0\0\u{4}\u{3}\0\0\0\0\u{1}\0\0\0\u{7}"
       let response = node.takeText(on: id)
       #expect(method.isServerStreaming ? response.contains("status\u{2}14") : response == refusal)
     }

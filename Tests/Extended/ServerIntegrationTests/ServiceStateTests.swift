@@ -124,6 +124,16 @@ import Testing
     for (name, id) in waiters { #expect(try outcome(of: name, id, on: 2) == "ok", "\(name)") }
   }
 
+  @Test func followerRetriesWritesThatStoppingLeaderRejects() throws {
+    let names = ["gateway write", "HTTP write", "Redis write"]
+    for isStopping in [false, true] {
+      let ids = try names.map { try connect($0, to: 3) }
+      if isStopping { network[1].server.beginShutdown() }
+      try network.run(for: .seconds(2))
+      for (name, id) in zip(names, ids) { #expect(try outcome(of: name, id, on: 3) == "ok") }
+    }
+  }
+
   @Test func everyMemberReportsIdentityAsEtcdClusterID() throws {
     let identity = network[1].consensus.membership.identity
     for node in UInt64(1)...3 {
