@@ -1,11 +1,14 @@
 import RoostBase
+import RoostCodec
+import RoostHTTP
+import RoostStore
 @testable import RoostEtcd
 @testable import RoostSimulation
 import RoostServer
 import RoostWire
 import Testing
 
-/// Tests the behavior of gRPC connections that depends on the server's turns and timers.
+/// Tests the behavior of etcd connections that depends on the server's turns and timers.
 @Suite struct EtcdConnectionTests {
   private static func ping(flags: UInt8 = 0) -> [UInt8] {
     [0, 0, 8, 6, flags] + [UInt8](repeating: 0, count: 12)
@@ -42,6 +45,28 @@ import Testing
       if response.integer(2) == .max { notificationCount += 1 }
     }
     #expect(revisions == revisions.sorted() && revisions.count > 70 && notificationCount == 18)
+  }
+
+  @Test(arguments: [1, 3] as [UInt64])
+  func revocationReportsItsOwnRevisionDespiteLaterWrite(node: UInt64) throws {
+    let network = try ServerNetwork(configure: { $0.frontends = [.http(routes: [.etcdGateway])] })
+    try network.createCluster()
+    try network.execute(.grantNamedLease(id: 7, ttl: 600_000))
+    func post(_ path: String, _ body: String) throws -> ConnectionID {
+      let accepted = network[node].server.didAccept(from: .loopback)
+      let id = try #require(accepted)
+      let head = "POST /v3/\(path) HTTP/1.1\r\nHost: localhost\r\nContent-Length: \(body.count)"
+      network.write(Array("\(head)\r\n\r\n\(body)".utf8), to: node, over: id)
+      return id
+    }
+    var ids = [try post("kv/put", #"{"key":"aw==","lease":7}"#)]
+    try network.run(for: .seconds(1))
+    ids += [try post("lease/revoke", #"{"ID":7}"#), try post("kv/put", #"{"key":"bA=="}"#)]
+    try network.run(for: .seconds(1))
+    let responses = ids.map { String(decoding: network[node].output[$0] ?? [], as: UTF8.self) }
+    for revision in 2...4 {
+      #expect(responses.count { $0.contains(#""revision":"\#(revision)""#) } == 1)
+    }
   }
 
   @Test(arguments: [true, false])

@@ -135,13 +135,10 @@ enum WriteCalls {
     }
   }
 
-  static let compact = UnaryCall { (message, turn) throws(EtcdError) in
-    let revision = try ProtobufFields(message).signed(1)
+  static let compact = AppliedWriteCall { (fields) throws(EtcdError) in
+    let revision = fields.signed(1)
     guard revision > 0 else { throw .compacted }
-    turn.submit(.compactOnce(Revision(UInt64(revision))))
-  } onReply: { (reply, turn) throws(EtcdError) in
-    guard case .done = try Reply(reply) else { throw .unexpectedReply }
-    turn.respondWithHeader()
+    return .compactOnce(Revision(UInt64(revision)))
   }
 }
 

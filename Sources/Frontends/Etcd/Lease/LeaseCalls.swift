@@ -17,25 +17,13 @@ enum LeaseCalls {
     return UInt64(min(max(seconds, minTTL), maxTTL)) * 1000
   }
 
-  static let grant = UnaryCall { (message, turn) throws(EtcdError) in
-    let fields = try ProtobufFields(message)
+  static let grant = AppliedWriteCall { (fields) throws(EtcdError) in
     let ttl = try grantedTTL(fields.signed(1))
     let id = fields.integers[2]
-    turn.submit(id == 0 ? .grantLease(ttl: ttl) : .grantNamedLease(id: id, ttl: ttl))
-  } onReply: { (reply, turn) throws(EtcdError) in
-    guard case .leaseGranted(let id, let ttl) = try Reply(reply) else { throw .unexpectedReply }
-    turn.respondWithHeader { output in
-      output.append(field: 2, id)
-      output.append(field: 3, ttl / 1000)
-    }
+    return id == 0 ? .grantLease(ttl: ttl) : .grantNamedLease(id: id, ttl: ttl)
   }
 
-  static let revoke = UnaryCall { (message, turn) throws(EtcdError) in
-    turn.submit(.revokeLease(try ProtobufFields(message).integers[1]))
-  } onReply: { (reply, turn) throws(EtcdError) in
-    guard case .done = try Reply(reply) else { throw .unexpectedReply }
-    turn.respondWithHeader()
-  }
+  static let revoke = AppliedWriteCall { .revokeLease($0.integers[1]) }
 
   static func encode(_ id: UInt64, ttl: Int64, _ header: EtcdHeader, into output: inout [UInt8]) {
     header.encode(into: &output)

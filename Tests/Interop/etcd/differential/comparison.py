@@ -16,15 +16,6 @@ MAX_FRAGMENT_SIZE = 4 << 20
 GATEWAY_SHARE = 0.2
 # The gateway's limit on a request's size applies to its JSON, so larger ones use gRPC.
 MAX_GATEWAY_REQUEST_SIZE = 1 << 20
-# As in etcd, the responses to these have the member's own revision, which can lag on a follower.
-LOCAL_HEADER_REQUESTS = (
-    pb.CompactionRequest,
-    pb.LeaseGrantRequest,
-    pb.LeaseRevokeRequest,
-    pb.LeaseKeepAliveRequest,
-    pb.LeaseTimeToLiveRequest,
-    pb.LeaseLeasesRequest,
-)
 
 
 def describe(value, indent=""):
@@ -183,9 +174,7 @@ class Comparison:
         roost, etcd = self.clients(node, as_admin)
         if self.uses_gateway(request):
             roost, etcd = GatewayClient(roost), GatewayClient(etcd)
-        if isinstance(request, LOCAL_HEADER_REQUESTS) or any(
-            part.serializable for part in api.parts(request, pb.RangeRequest)
-        ):
+        if any(part.serializable for part in api.parts(request, pb.RangeRequest)):
             self.synchronize(node)
         actual = roost.call(request)
         if differences.is_documented_rejection(request, actual, self.read):
@@ -224,7 +213,6 @@ class Comparison:
     def probe_lease(self, request):
         """Compares a grant whose lease may expire at any time or has a generated ID."""
         node = self.choose_node(request)
-        self.synchronize(node)
         requests = request, differences.for_etcd(request)
         responses = [client.call(grant) for client, grant in zip(self.clients(node), requests)]
         for client, response in zip(self.clients(node), responses):

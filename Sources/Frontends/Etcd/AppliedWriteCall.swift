@@ -1,0 +1,54 @@
+import RoostBase
+import RoostCodec
+import RoostWire
+
+/// An RPC for a write whose native reply has no revision: a grant, a revocation, or a compaction.
+///
+/// An etcd member applies a write before it responds, so its header and its later local reads
+/// reflect the write. For the same effect, a follower makes a linearizable read before it responds.
+struct AppliedWriteCall: EtcdCall {
+  private static let barrierStep = 1
+
+  private let makeCommand: @Sendable (ProtobufFields) throws(EtcdError) -> Command
+  /// The term in which this node submitted the write, or `nil` if it wasn't the leader.
+  private var leaderTerm: Term?
+  private var revokedLease: UInt64?
+  private var grant: (lease: UInt64, ttl: UInt64)?
+
+  init(makeCommand: @escaping @Sendable (ProtobufFields) throws(EtcdError) -> Command) {
+    self.makeCommand = makeCommand
+  }
+
+  mutating func handle(message: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
+    let command = try makeCommand(ProtobufFields(message))
+    if case .revokeLease(let id) = command { revokedLease = id }
+    if turn.context.node.leader == turn.context.node.node { leaderTerm = turn.context.node.term }
+    turn.submit(command)
+  }
+
+  mutating func handleReply(
+    _ reply: borrowing Span<UInt8>,
+    to step: Int,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) {
+    // The write has succeeded even if the read fails, as it does on a node that is stopping.
+    guard step != Self.barrierStep else { return respond(&turn) }
+    switch try Reply(reply) {
+    case .leaseGranted(let id, let ttl): grant = (id, ttl)
+    case .done: break
+    default: throw .unexpectedReply
+    }
+    guard leaderTerm != turn.context.node.term else { return respond(&turn) }
+    turn.submit(Query.status, step: Self.barrierStep)
+  }
+
+  private func respond(_ turn: inout EtcdTurn) {
+    let revocations = turn.context.recentRevocations
+    let revision = revokedLease.flatMap { id in revocations.last { $0.lease == id }?.revision }
+    turn.respondWithHeader(at: revision) { output in
+      guard let grant else { return }
+      output.append(field: 2, grant.lease)
+      output.append(field: 3, grant.ttl / 1000)
+    }
+  }
+}
