@@ -148,7 +148,9 @@ def etcdctl_lock(app):
 
 
 def etcd3_with_debian_grpcio(app):
-    app.follow("/usr/bin/python3", "-IB", PYTHON[-1], "etcd3_renewals", USER, PASSWORD)
+    """Follows Docs/reference/ETCD.md, without which reconnecting takes a random number of tries."""
+    polling = "GRPC_CLIENT_CHANNEL_BACKUP_POLL_INTERVAL_MS=1000"
+    app.follow(polling, "/usr/bin/python3", "-IB", PYTHON[-1], "etcd3_renewals", USER, PASSWORD)
 
 
 def etcd3_with_current_grpcio(app):
