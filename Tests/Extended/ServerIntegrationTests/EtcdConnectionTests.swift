@@ -21,9 +21,15 @@ import Testing
     return id
   }
 
-  @Test func answersOverlappingProgressRequestsInOrderDuringWrites() throws {
-    var node = try SingleNode()
-    let id = try node.open(sending: "")
+  @Test(arguments: Set([false, InjectedBug.canInject]))
+  func answersOverlappingProgressRequestsInOrderDuringWrites(hasBug: Bool) throws {
+    let network = try ServerNetwork(configure: { $0.frontends = [.etcd] })
+    try network.createCluster()
+    let follower = network[3]
+    if hasBug { InjectedBug.inject(.frontend(.progressGoesBackward), into: &follower.server) }
+    let writer = try network.connect(to: 1).id
+    let accepted = follower.server.didAccept(from: .loopback)
+    let id = try #require(accepted)
     var channel = SimulatedGRPCChannel(streamWindow: 65_535, token: nil)
     let stream = channel.open("Watch/Watch")
     var create = ProtobufMessage()
@@ -33,18 +39,18 @@ import Testing
       for _ in 0..<3 where turn % 10 == 3 {
         channel.send(ProtobufMessage().wrapped(inField: 3), on: stream, isLast: false)
       }
-      let put = node.frame(.put("k"))
-      node.driver.receive(channel.takeOutput(), on: id)
-      node.driver.receive(put, on: node.owner)
-      node.driver.turn(after: .milliseconds(20))
+      network.write(channel.takeOutput(), to: 3, over: id)
+      network.write(.frame(.request, 1, network.request(.put("k")).encoded()), to: 1, over: writer)
+      try network.run(for: network.turnInterval)
     }
     var revisions: [Revision] = []
     var notificationCount = 0
-    for case .message(_, let response) in try channel.receive(node.driver.takeSent(on: id)) {
+    for case .message(_, let response) in try channel.receive(follower.output[id] ?? []) {
       revisions.append(try response.message(1).revision(3))
       if response.integer(2) == .max { notificationCount += 1 }
     }
-    #expect(revisions == revisions.sorted() && revisions.count > 70 && notificationCount == 18)
+    #expect((revisions != revisions.sorted()) == hasBug, "\(revisions)")
+    #expect(notificationCount == 18)
   }
 
   @Test(arguments: [1, 3] as [UInt64])
