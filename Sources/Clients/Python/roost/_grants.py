@@ -186,7 +186,6 @@ class Lock(Grant):
         try:
             self._acquire(now() + (self._wait if wait is None else wait))
         except Canceled:
-            self._end()
             message = f"lock {self.name!r} was released before it was acquired"
             raise LockLost("lockLost", message) from None
         except Error as error:
@@ -201,11 +200,13 @@ class Lock(Grant):
 
         This also ends another thread's `acquire`, whose request expires within the TTL.
         """
-        if not self._was_requested:
-            self._early_releaser = threading.get_ident()
-        if self._in_use.locked():
-            self._released.set()
-        self._end()
+        try:
+            if not self._was_requested:
+                self._early_releaser = threading.get_ident()
+            if self._in_use.locked():
+                self._released.set()
+        finally:
+            self._end()
 
     def __enter__(self) -> Lock:
         self.acquire()
@@ -244,9 +245,13 @@ class Lock(Grant):
                     raise
         fence = int(response.body["fence"])
         self._start(url("locks", self.name, fence=fence), response.sent_at)
-        # `release` sets the event and then looks for a grant. With the opposite order here, at
-        # least one of the two threads ends the grant.
-        request.check_canceled()
+        try:
+            # `release` sets the event and then looks for a grant. With the opposite order here, at
+            # least one of the two threads ends the grant.
+            request.check_canceled()
+        except BaseException:
+            self._end()
+            raise
         self._fence = fence
 
 
