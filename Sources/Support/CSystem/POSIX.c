@@ -38,7 +38,7 @@ uint64_t roost_descriptor_limit(void) {
 // The child must not inherit this process's signal dispositions or mask. Swift concurrency threads
 // block most signals. SIGHUP is left alone for the sake of `nohup`.
 static void reset_signals(posix_spawnattr_t *attributes) {
-  static const int signals[] = {SIGINT, SIGTERM, SIGPIPE, SIGTTOU};
+  static const int signals[] = {SIGINT, SIGTERM, SIGPIPE, SIGTTIN, SIGTTOU};
   sigset_t defaults, blocked;
   sigemptyset(&defaults);
   sigemptyset(&blocked);

@@ -27,13 +27,15 @@ package final class ChildProcess: Sendable {
   ///   - inheritedDescriptor: A descriptor that the child inherits as ``passedDescriptor``.
   ///   - awaitsOrphans: Whether to also wait for all descendants, including those that left the
   ///     process group. If `true`, this process must have no other children.
+  ///   - terminal: The terminal to share with the child, which must be in its own group.
   /// - Throws: `SystemError` if the executable isn't found or the system is out of resources.
   package init(
     _ command: [[UInt8]],
     inOwnGroup: Bool,
     environment: [String: [UInt8]?] = [:],
     passing inheritedDescriptor: Int32? = nil,
-    awaitingOrphans awaitsOrphans: Bool = false
+    awaitingOrphans awaitsOrphans: Bool = false,
+    sharing terminal: SharedTerminal? = nil
   ) throws(SystemError) {
     precondition(!command.isEmpty, "command must not be empty")
     exitEvent = try Signal()
@@ -44,7 +46,9 @@ package final class ChildProcess: Sendable {
     RoostLibc.signal(SIGCHLD, SIG_DFL)
     let variables = Process.environmentEntries(applying: environment)
     id = try Self.spawn(command, variables, inOwnGroup: inOwnGroup, passing: inheritedDescriptor)
-    try Thread.start(named: "roost-child") { self.reap() }
+    terminal?.didStart(id)
+    let observer = terminal?.observer
+    try Thread.start(named: "roost-child") { self.reap(observer) }
   }
 
   /// Spawns an executable with string arguments.
@@ -94,7 +98,7 @@ package final class ChildProcess: Sendable {
     return id
   }
 
-  private func reap() {
+  private func reap(_ observer: SignalObserver?) {
     var status: Int32 = 0
     while true {
       // SAFETY: `waitpid` writes a single `Int32` to `status`.
@@ -105,10 +109,10 @@ package final class ChildProcess: Sendable {
       // Resume a child that was stopped by Ctrl-Z. The child still owns the terminal, so the user
       // would have no way to resume it.
       if status >> 8 == SIGTSTP { signal(SIGCONT) }
-      if status >> 8 == SIGTTIN || status >> 8 == SIGTTOU {
-        Process.printError("warning: the command is stopped because it tried to use the terminal")
-      }
+      if status >> 8 == SIGTTIN || status >> 8 == SIGTTOU { observer?.report(status >> 8) }
     }
+    // The observer would otherwise count as an orphan.
+    observer?.finish()
     if awaitsOrphans { waitForOrphans() }
     self.status.store(1 << 63 | UInt64(UInt32(bitPattern: status)), ordering: .releasing)
     exitEvent.raise()
@@ -201,22 +205,4 @@ package final class ChildProcess: Sendable {
       }
     }
   }
-
-  /// Makes the child the terminal's foreground process group and returns the previous one.
-  ///
-  /// Returns `nil` unless this process's parent is in the foreground.
-  package func moveToForeground() -> Int32? {
-    // This process is in the background, where using the terminal would otherwise stop it.
-    RoostLibc.signal(SIGTTOU, SIG_IGN)
-    let group = tcgetpgrp(STDIN_FILENO)
-    guard isGroupLeader, group == getpgid(getppid()), tcsetpgrp(STDIN_FILENO, id) == 0 else {
-      return nil
-    }
-    // The child may already have tried to read.
-    signal(SIGCONT)
-    return group
-  }
-
-  /// Moves a process group back to the foreground.
-  package func returnTerminal(to group: Int32) { tcsetpgrp(STDIN_FILENO, group) }
 }

@@ -55,7 +55,11 @@ package enum Signals {
     guard descriptor >= 0 else { throw SystemError("create event descriptor") }
     terminationEvent.store(descriptor, ordering: .sequentiallyConsistent)
     for signalNumber in [SIGTERM, SIGINT] {
-      signal(signalNumber) { signalNumber in
+      roost_catch_signal(signalNumber) { signalNumber, sender in
+        if signalNumber == SIGINT {
+          SignalRelay.didReceiveInterrupt(from: sender)
+          if SignalRelay.isSupervisor(sender) { return }
+        }
         let previous = Signals.receivedSignal.exchange(
           signalNumber,
           ordering: .sequentiallyConsistent

@@ -13,4 +13,5 @@ if processArguments.first == Watchdog.flag {
   Process.exit(Watchdog.main(Array(processArguments.dropFirst())))
 }
 let code = await CommandLine.run(processArguments)
+SignalRelay.propagateInterrupt(exitCode: code)
 Process.exit(code)

@@ -58,6 +58,15 @@ int roost_anonymous_file(void);
 int roost_spawn(char *const *argv, char *const *envp, int new_group, int parent_fd, int child_fd,
                 int *process);
 
+/// Installs a signal handler, and preserves errno around it. `sender` is a process ID, 0 for the
+/// terminal, or -1 if it is unknown.
+void roost_catch_signal(int number, void (*handler)(int number, int sender));
+
+/// Forks a process that blocks all but `count` signals, and returns a close-on-exec socket to it.
+/// The process reports each signal as a 64-bit integer with the sender in the upper half, and exits
+/// when the socket is shut down.
+int roost_fork_observer(const int *signals, int count, int *process);
+
 /// Runs a shell command and returns its output stream, or null on failure. This wraps `popen`,
 /// which is unavailable in Swift on macOS.
 void *roost_command_start(const char *command);

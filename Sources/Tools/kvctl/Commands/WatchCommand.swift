@@ -119,7 +119,9 @@ enum WatchCommand {
       environment["ROOST_REVISION"] = Array("\(revision)".utf8)
       try ChildProcess.setInput(page.values.first?.value ?? [])
       let code = try await Watchdog.run(command, as: .handler, environment)
-      guard Signals.termination == nil else { throw CancellationError() }
+      guard Signals.termination == nil, !SignalRelay.wasInterrupted else {
+        throw CancellationError()
+      }
       if run == limit - 1 || run == 0 && code == ExitCode.notStarted {
         return Report(exitCode: code)
       }

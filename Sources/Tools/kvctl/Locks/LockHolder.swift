@@ -192,11 +192,11 @@ actor LockHolder {
       timing: (deadline, gracePeriod),
       reading: pipe
     )
-    SignalRelay.setReceiver { self.pipe.send(.relay(signal: $0)) }
-    defer { SignalRelay.setReceiver(nil) }
     let deadlineTask = Task { await sendDeadlines(grant, from: deadline) }
     let lossTask = Task { await reportLoss(of: grant) }
-    let code = await process.waitForExit()
+    let code = await SignalRelay.relay(untilExitOf: process) {
+      self.pipe.send(.signal($0, isFromTerminal: $1))
+    }
     deadlineTask.cancel()
     lossTask.cancel()
     return code

@@ -35,8 +35,8 @@ struct Watchdog {
   private let command: ChildProcess
   private let role: Role
   private let gracePeriod: UInt64
-  /// Whether the command is in the foreground, where a hangup may signal it instead of kvctl.
-  private let needsTerminal: Bool
+  private let terminal: SharedTerminal?
+  private let survivesHangUp: Bool
   private var deadline: UInt64
   private var isStopping = false
   private var didForwardSignal = false
@@ -77,10 +77,8 @@ struct Watchdog {
   ) async throws -> Int32 {
     let pipe = try NumberPipe()
     let process = try start(command, as: role, environment, timing: (.max, grace), reading: pipe)
-    SignalRelay.setReceiver { pipe.send(.relay(signal: $0)) }
-    defer { SignalRelay.setReceiver(nil) }
     return await withTaskCancellationHandler {
-      await process.waitForExit()
+      await SignalRelay.relay(untilExitOf: process) { pipe.send(.signal($0, isFromTerminal: $1)) }
     } onCancel: {
       pipe.send(.termination)
     }
@@ -104,6 +102,7 @@ struct Watchdog {
     Signals.discardRelayedSignals()
     if survivesHangUp { Signals.ignoreHangUps() }
     NumberPipeReader.setCloseOnExec(ChildProcess.passedDescriptor)
+    var terminalSignals: [Int32] = []
     // Both kvctl and the watchdog may have been suspended since the lock was granted. Read all
     // pending messages to learn whether the lock is still held before starting the command.
     while deadline > 0, Readable.wait(for: [ChildProcess.passedDescriptor], until: 0)[0] {
@@ -112,10 +111,13 @@ struct Watchdog {
       case .terminate(let signal): return 128 + signal
       // A command that has yet to start has nothing to reload.
       case .relay: break
+      case .terminal(let signal): terminalSignals.append(signal)
       case .deadline(let time): deadline = max(deadline, time)
       }
     }
     do throws(SystemError) {
+      let terminal = try SharedTerminal.open()
+      for signal in terminalSignals { terminal?.callerDidReceive(signal) }
       guard SystemClock.monotonicNanoseconds() + graceMilliseconds * 1_000_000 < deadline else {
         let cause = role == .lockHolder ? "the lock was lost" : "kvctl exited"
         Diagnostic("\(cause) before the command was started", ExitCode.lockLost).print()
@@ -124,15 +126,16 @@ struct Watchdog {
       let command = try ChildProcess(
         Array(arguments[5...]),
         inOwnGroup: true,
-        awaitingOrphans: role != .handler
+        awaitingOrphans: role != .handler,
+        sharing: terminal
       )
-      let terminalOwner = command.moveToForeground()
-      defer { if let terminalOwner { command.returnTerminal(to: terminalOwner) } }
+      defer { terminal?.didExit() }
       var watchdog = Watchdog(
         command: command,
         role: role,
         gracePeriod: graceMilliseconds * 1_000_000,
-        needsTerminal: terminalOwner != nil && !survivesHangUp && SignalRelay.hasTerminal,
+        terminal: terminal,
+        survivesHangUp: survivesHangUp,
         deadline: deadline
       )
       return watchdog.supervise()
@@ -155,6 +158,7 @@ struct Watchdog {
         ? deadline - min(gracePeriod / 4, deadline) : deadline - min(gracePeriod, deadline)
       var descriptors = [command.descriptor]
       if isPipeOpen { descriptors.append(ChildProcess.passedDescriptor) }
+      if let descriptor = terminal?.descriptor { descriptors.append(descriptor) }
       // No descriptor becomes readable if the command exits but leaves descendants running, so poll
       // to detect that case.
       let nextPollTime = SystemClock.monotonicNanoseconds() + Self.noticeDelay / 2
@@ -169,8 +173,10 @@ struct Watchdog {
         return isStopping && role == .lockHolder ? ExitCode.lockLost : code
       }
       if isPipeOpen, ready[1] { handlePipeMessage() }
-      if needsTerminal, !SignalRelay.hasTerminal { stopBeforeExpiry() }
+      // A hangup may signal only the foreground group, and so miss kvctl.
+      if terminal?.isLent == true, !survivesHangUp, !SignalRelay.hasTerminal { stopBeforeExpiry() }
       let now = SystemClock.monotonicNanoseconds()
+      terminal?.update(now: now)
       handleOrphans(now)
       if now >= deadline - min(gracePeriod / 4, deadline) {
         isStopping = true
@@ -215,6 +221,7 @@ struct Watchdog {
       didForwardSignal = true
       command.terminate(with: signal)
     case .relay(let signal): command.signalOnlyChild(signal)
+    case .terminal(let signal): terminal?.callerDidReceive(signal)
     case .deadline(let newDeadline):
       // Ignore renewals after a loss, because the command has already been sent SIGTERM.
       if !isStopping { deadline = max(deadline, newDeadline) }

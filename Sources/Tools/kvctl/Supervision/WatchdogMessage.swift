@@ -9,6 +9,8 @@ enum WatchdogMessage {
   case terminate(signal: Int32)
   /// A signal for the command's own process, such as a request to reload.
   case relay(signal: Int32)
+  /// A signal that the terminal has sent to kvctl's process group.
+  case terminal(signal: Int32)
   /// The monotonic time, in nanoseconds, until which the lock is guaranteed to be held.
   case deadline(UInt64)
 
@@ -16,6 +18,10 @@ enum WatchdogMessage {
   static var termination: WatchdogMessage {
     guard let signal = Signals.termination, !SignalRelay.didHangUp else { return .hangUp }
     return .terminate(signal: signal)
+  }
+
+  static func signal(_ number: Int32, isFromTerminal: Bool) -> WatchdogMessage {
+    isFromTerminal ? .terminal(signal: number) : .relay(signal: number)
   }
 
   /// Reads the next message, or returns `nil` if kvctl has exited.
@@ -26,6 +32,7 @@ enum WatchdogMessage {
       case 1: .hangUp
       case 2..<64: .terminate(signal: Int32(number))
       case 64..<128: .relay(signal: Int32(number - 64))
+      case 128..<192: .terminal(signal: Int32(number - 128))
       default: .deadline(number)
       }
     }
@@ -39,6 +46,7 @@ extension NumberPipe {
     case .hangUp: send(1)
     case .terminate(let signal): send(UInt64(signal))
     case .relay(let signal): send(UInt64(signal) + 64)
+    case .terminal(let signal): send(UInt64(signal) + 128)
     case .deadline(let time): send(time)
     }
   }
