@@ -156,6 +156,9 @@ package final class ChildProcess: Sendable {
     return signal == 0 ? Int32(status >> 8 & 0xFF) : 128 + signal
   }
 
+  /// Whether SIGINT has terminated the child.
+  var wasInterrupted: Bool { status.load(ordering: .acquiring) & 0x7F == UInt64(SIGINT) }
+
   /// Waits on a dedicated thread for the child to exit and returns its exit code.
   package func waitForExit() async -> Int32 {
     await withCheckedContinuation { continuation in

@@ -145,6 +145,7 @@ package final class SharedTerminal {
     } else if isLent, sender != getpid(), sender != command {
       // The sender is the terminal, or a nested supervisor that repeats the terminal's signal.
       send(signalNumber, to: caller)
+      if signalNumber == SIGINT { SignalRelay.didPressInterrupt() }
     }
   }
 

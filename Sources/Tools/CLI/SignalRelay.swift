@@ -62,21 +62,22 @@ package enum SignalRelay {
       for number in numbers { signal(number, SIG_DFL) }
       receiver.withLock { $0 = nil }
     }
-    return await process.waitForExit()
+    let code = await process.waitForExit()
+    if process.wasInterrupted { didPressInterrupt() }
+    return code
   }
 
   /// Terminates this process with SIGINT if Ctrl-C has ended its command or the wait for it.
   ///
   /// After an ordinary exit, bash assumes that the signal was handled and continues its script.
+  /// A supervisor also reports Ctrl-C this way, because its exit can overtake a signal handler.
   package static func propagateInterrupt(exitCode: Int32) {
-    let didStart = writingDescriptor.load(ordering: .sequentiallyConsistent) >= 0
     // A session leader has no calling shell.
-    guard didStart, exitCode == 128 + SIGINT, getsid(0) != getpid() else { return }
+    guard wasInterrupted, exitCode == 128 + SIGINT, getsid(0) != getpid() else { return }
     // Other threads may all block SIGINT, which would leave it pending until after the exit.
     var emptyMask = sigset_t()
     // SAFETY: `pthread_sigmask` only reads the mask.
     unsafe pthread_sigmask(SIG_SETMASK, &emptyMask, nil)
-    guard wasInterrupted else { return }
     Process.clearStatusLine()
     signal(SIGINT, SIG_DFL)
     kill(getpid(), SIGINT)
@@ -88,8 +89,11 @@ package enum SignalRelay {
   }
 
   static func didReceiveInterrupt(from sender: Int32) {
-    if sender == 0 || isSupervisor(sender) { didInterrupt.store(true, ordering: .relaxed) }
+    let didStart = writingDescriptor.load(ordering: .sequentiallyConsistent) >= 0
+    if didStart, sender == 0 { didPressInterrupt() }
   }
+
+  static func didPressInterrupt() { didInterrupt.store(true, ordering: .relaxed) }
 
   /// Whether this process has a controlling terminal that is still open.
   package static var hasTerminal: Bool {

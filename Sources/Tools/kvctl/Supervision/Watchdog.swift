@@ -129,7 +129,6 @@ struct Watchdog {
         awaitingOrphans: role != .handler,
         sharing: terminal
       )
-      defer { terminal?.didExit() }
       var watchdog = Watchdog(
         command: command,
         role: role,
@@ -138,7 +137,11 @@ struct Watchdog {
         survivesHangUp: survivesHangUp,
         deadline: deadline
       )
-      return watchdog.supervise()
+      let code = watchdog.supervise()
+      terminal?.didExit()
+      // Ctrl-C ends a watch even if its handler catches the signal.
+      SignalRelay.propagateInterrupt(exitCode: role == .handler ? 130 : code)
+      return code
     } catch {
       Diagnostic("\(error)", ExitCode.notStarted).print()
       return ExitCode.notStarted
