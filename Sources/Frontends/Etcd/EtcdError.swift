@@ -57,6 +57,7 @@ package struct EtcdError: Error, Hashable, Sendable {
   static let futureRevision = etcd(.outOfRange, "mvcc: required revision is a future revision")
   static let tooManyRequests = etcd(.resourceExhausted, "too many requests")
   static let noLeader = etcd(.unavailable, "no leader")
+  static let timedOut = etcd(.unavailable, "request timed out")
   static let stopped = etcd(.unavailable, "server stopped")
   static let connectionClosing = EtcdError(.unavailable, "roost: the connection is closing")
   static let lostLeader = etcd(
@@ -85,8 +86,10 @@ package struct EtcdError: Error, Hashable, Sendable {
       case .invalidTTL: .leaseTTLTooLarge
       case .tooManyOperations, .nestedTooDeep: .tooManyOperations
       case .tooLarge, .replyTooLarge: .tooLarge
-      case .overloaded, .limitReached, .busy, .tooManySessions, .storedReplyLimit, .windowExceeded:
+      case .overloaded, .limitReached, .tooManySessions, .storedReplyLimit, .windowExceeded:
         .tooManyRequests
+      // The node has been behind for every retry. Clients would give up on "too many requests".
+      case .busy: .timedOut
       case .diskFull, .storageQuotaExceeded, .outOfMemory:
         .etcd(.resourceExhausted, "mvcc: database space exceeded")
       case .notLeader, .noQuorum, .halted: .noLeader

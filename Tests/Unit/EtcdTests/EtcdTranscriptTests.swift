@@ -15,6 +15,7 @@ import Testing
 ///     put KEY VALUE           write a key as another client
 ///     auth RULE               enable auth for the tokens `root` and `app`, and give `app` the rule
 ///     lose-quorum             fail all requests, until `recover`
+///     fall-behind             answer all requests with `busy`, until `recover`
 ///
 /// Text in single quotes stands for a Base64 string, and the output shows line endings as escapes.
 @Suite struct EtcdTranscriptTests {
@@ -36,6 +37,7 @@ import Testing
     case ("put", _): server.put(directive.words[1], directive.words[2])
     case ("auth", _): server.enableAuth(rules: [directive.words[1...].joined(separator: " ")])
     case ("lose-quorum", _): server.failure = .noQuorum
+    case ("fall-behind", _): server.failure = .busy
     case ("recover", _): server.failure = nil
     default: Issue.record("invalid directive: \(line)")
     }

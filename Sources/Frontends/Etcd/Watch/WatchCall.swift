@@ -297,7 +297,9 @@ struct WatchCall: EtcdCall {
       for _ in 0..<count { send(-1, at: Revision(next.rawValue - 1), &turn) { _ in } }
       requestProgress(&turn)
     } catch {
-      guard [.tooManyRequests, .noLeader, .futureRevision].contains(error) else { throw error }
+      guard [.tooManyRequests, .timedOut, .noLeader, .futureRevision].contains(error) else {
+        throw error
+      }
       retryProgress(count, at: turn.context.now.advanced(by: Self.progressRetryDelay))
     }
   }
