@@ -7,6 +7,8 @@ import RoostReplica
 enum ShutdownPhase: Sendable {
   /// Telling clients to send new requests to another node.
   case notifying(ConnectionScan)
+  /// Serving the requests that clients sent before they were told.
+  case awaitingClients(ConnectionScan, until: Instant)
   /// Finishing in-flight requests while rejecting new ones.
   case draining(until: Instant)
   /// Waiting for another member to take over as leader.
@@ -20,6 +22,8 @@ enum ShutdownPhase: Sendable {
 
 /// Graceful shutdown.
 extension Server {
+  /// The time for which a shutdown waits for its clients. An idle grpcio client reads this often.
+  private static let acknowledgmentTimeout = Duration.seconds(5)
   /// The time for which a shutdown waits for a repair that isn't making progress.
   private static let repairTimeout = Duration.seconds(5)
   /// The time for which a shutdown waits for a repair while a snapshot is being saved.
@@ -43,6 +47,17 @@ extension Server {
       shutdownPhase = .notifying(scan)
       return
     }
+    awaitClients(continuing: ConnectionScan(), until: now.advanced(by: Self.acknowledgmentTimeout))
+  }
+
+  private mutating func awaitClients(continuing scan: ConnectionScan, until deadline: Instant) {
+    var next = scan
+    let ids = next.next(scheduler.visitLimit, in: connections)
+    let isWaiting = ids.contains { connections[$0].codec.isAwaitingShutdownAcknowledgment }
+    guard !isWaiting && next.isFinished || now >= deadline else {
+      shutdownPhase = .awaitingClients(isWaiting ? scan : next, until: deadline)
+      return
+    }
     replica.admission.beginShutdown()
     shutdownPhase = .draining(until: now.advanced(by: settings.shutdownGracePeriod))
   }
@@ -54,6 +69,9 @@ extension Server {
   mutating func advanceShutdown() {
     timers.scheduleHousekeeping(noLaterThan: now.advanced(by: .milliseconds(2)))
     if case .notifying(let scan) = shutdownPhase { notifyClients(continuing: scan) }
+    if case .awaitingClients(let scan, let deadline) = shutdownPhase {
+      awaitClients(continuing: scan, until: deadline)
+    }
     if case .draining(let deadline) = shutdownPhase {
       guard replica.isIdle || now >= deadline else { return }
       // Transfer leadership so that the cluster doesn't have to wait for an election timeout.
@@ -81,8 +99,7 @@ extension Server {
     }
     let ids = scan.next(scheduler.visitLimit, in: connections)
     guard !replica.waiterBudget.isExhausted,
-      !ids.contains(where: connections.hasPendingClientOutput),
-      !ids.contains(where: { connections[$0].codec.isAwaitingShutdownAcknowledgment })
+      !ids.contains(where: connections.hasPendingClientOutput)
     else { return }
     shutdownPhase = scan.isFinished ? .stopped : .flushing(scan, until: deadline)
   }

@@ -206,7 +206,7 @@ package struct EtcdCodec: ConnectionCodec {
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    guard !connection.isShuttingDown else { return turnAway(stream, &outbox) }
+    if connection.isShuttingDown, turnAway(stream, in: context.node.service, &outbox) { return }
     guard headers.head.isGRPC else {
       return connection.end(stream, with: GRPCHead.unsupportedMediaType, into: &outbox)
     }
@@ -253,16 +253,22 @@ package struct EtcdCodec: ConnectionCodec {
     if endStream { calls.finish(UInt64(stream), &context, &output) }
   }
 
-  /// Ends a call that the client started before it received GOAWAY.
+  /// Ends a call that the client started before it received GOAWAY, or returns `false` to serve it.
   ///
-  /// gRPC libraries resend a refused call, which the Go client needs because it doesn't retry a
-  /// failed write. But grpcio hangs if it can't connect to resend a streaming call, so those fail,
-  /// and etcd's clients open them again.
-  private mutating func turnAway(_ stream: UInt32, _ outbox: inout Outbox) {
-    guard headers.method?.isServerStreaming == true else {
-      return connection.refuse(stream, into: &outbox)
+  /// The Go client resends a refused call, but doesn't retry a failed write. A streaming call fails
+  /// instead, because grpcio can hang while it resends one, and etcd's clients open it again.
+  private mutating func turnAway(
+    _ stream: UInt32,
+    in state: ServiceState,
+    _ outbox: inout Outbox
+  ) -> Bool {
+    if headers.method?.isServerStreaming == true {
+      fail(stream, .connectionClosing, &outbox)
+      return true
     }
-    fail(stream, .connectionClosing, &outbox)
+    guard mustLeave(state) else { return false }
+    connection.refuse(stream, into: &outbox)
+    return true
   }
 
   /// The circumstances in which a stream's messages are offered to its call.
@@ -439,7 +445,7 @@ package struct EtcdCodec: ConnectionCodec {
 
   private mutating func fail(_ stream: UInt32, _ failure: EtcdError, _ outbox: inout Outbox) {
     let hasSentHeaders = startedStreams.remove(stream) != nil
-    // A shutdown can also begin between a unary call's headers and its message.
+    // A call throws this error only if it is safe to resend.
     if failure == .stopped, !hasSentHeaders { return connection.refuse(stream, into: &outbox) }
     let block = GRPCHead.failureTrailers(
       failure.code.rawValue,

@@ -1,10 +1,11 @@
 import RoostBase
 import RoostCodec
 import RoostHTTP
+import RoostReplica
 import RoostStore
 @testable import RoostEtcd
 @testable import RoostSimulation
-import RoostServer
+@testable import RoostServer
 import RoostWire
 import Testing
 
@@ -76,31 +77,44 @@ import Testing
   }
 
   @Test(arguments: [true, false])
-  func shutdownAnswersCallsInFlightUntilPingIsAcknowledged(acknowledges: Bool) throws {
+  func shutdownServesCallsInFlightUntilPingIsAcknowledged(acknowledges: Bool) throws {
     var node = try SingleNode()
-    let ids = try EtcdMethod.allCases.map { _ in try connect(to: &node) }
-    let started = try connect(to: &node)
-    node.driver.receive(GRPCFrames.calls(.put, []), on: started)
-    node.settle()
+    let methods = [.put] + EtcdMethod.allCases.filter(\.isServerStreaming)
+    let ids = try methods.map { _ in try connect(to: &node) }
     node.driver.server.beginShutdown()
-    let put = GRPCFrames.data(GRPCFrames.message(GRPCFrames.field(1, "k")))
-    node.driver.receive(put + Self.ping(flags: 1), on: started)
-    for _ in 0..<5 { node.driver.turn(after: .milliseconds(20)) }
-    let refusal = "\0\0\u{4}\u{3}\0\0\0\0\u{1}\0\0\0\u{7}"
-    #expect(node.takeText(on: started).hasSuffix(refusal))
+    node.wait(seconds: 3)
     let newcomer = try connect(to: &node)
     #expect(node.driver.closed == [newcomer] && node.takeText(on: newcomer) == "")
-    for (id, method) in zip(ids, EtcdMethod.allCases) {
+    for (id, method) in zip(ids, methods) {
       #expect(!node.driver.server.isStopped)
       #expect(node.driver.takeSent(on: id).suffix(17) == Self.ping())
-      node.driver.receive(GRPCFrames.calls(method, GRPCFrames.message()), on: id)
+      let message = GRPCFrames.message(GRPCFrames.field(1, "k"))
+      node.driver.receive(GRPCFrames.calls(method, message), on: id)
       if acknowledges { node.driver.receive(Self.ping(flags: 1), on: id) }
       node.settle()
-      let response = node.takeText(on: id)
-      #expect(method.isServerStreaming ? response.contains("status\u{2}14") : response == refusal)
+      #expect(node.takeText(on: id).contains("status\u{2}14") == method.isServerStreaming)
     }
-    node.driver.turn(after: .seconds(acknowledges ? 0 : 1))
+    #expect(node.driver.server.status()[.keys] == 1)
+    node.driver.turn(after: .milliseconds(acknowledges ? 5 : 2000))
     #expect(node.driver.server.isStopped)
+  }
+
+  @Test func stoppingNodeRefusesOnlyCallsThatHadNoEffect() throws {
+    let message = GRPCFrames.message(GRPCFrames.field(1, "k"))
+    var node = try SingleNode()
+    let ids = try (0..<3).map { _ in try connect(to: &node) }
+    for id in ids.prefix(2) {
+      node.driver.receive(GRPCFrames.calls(.lock, message), on: id)
+      node.wait(seconds: 1)
+    }
+    node.driver.server.replica.admission.beginShutdown()
+    node.driver.server.context.node.isStopping = true
+    node.driver.receive(GRPCFrames.calls(.put, message), on: ids[2])
+    node.settle()
+    #expect(node.takeText(on: ids[2]).hasSuffix("\0\0\u{4}\u{3}\0\0\0\0\u{1}\0\0\0\u{7}"))
+    // The holder's lease expires, so the waiter reads the queue again.
+    node.wait(seconds: 60)
+    #expect(node.takeText(on: ids[1]).contains("status\u{2}14"))
   }
 
   @Test func onlyIdleConnectionGetsHourToLogIn() throws {

@@ -77,6 +77,12 @@ struct AcquireCall: EtcdCall {
       if case .renewed([false])? = try? Reply(decodingAll: reply) { throw .sessionExpired }
       return
     }
+    // A client that resent the call would wait behind the key of its own first attempt.
+    if implicitLease != nil, case .failure(let failure)? = try? Reply(decodingAll: reply),
+      failure.code == .shuttingDown
+    {
+      throw .connectionClosing
+    }
     if step == Self.grantStep {
       guard case .leaseGranted(let id, _) = try Reply(reply), var request = request.take() else {
         throw .unexpectedReply

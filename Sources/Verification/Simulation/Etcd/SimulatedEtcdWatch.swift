@@ -69,6 +69,9 @@ struct SimulatedEtcdWatch {
       changes.append(WatchEvent.Change(isRemoval: event.flag(1), entry: entry, previous: previous))
     }
     if allowsFragments, response.flag(7) { return nil }
+    if let last = changes.last?.entry.modified, headerRevision < last {
+      return "received revision \(last) with the header revision \(headerRevision)"
+    }
     let record = cluster.checker.record
     if checker.isResuming {
       cluster.watches[index].nextIndex = record.firstIndex(atOrAfter: nextRevision)
