@@ -91,9 +91,9 @@ extension ClientMachine {
       calls[id]?.identity = identity
     }
     guard let call = calls[id] else { return }
-    // Any other call would fail or wait on a node that isn't current.
-    if case .query(.serializable, _) = call.kind,
-      now.nanoseconds(since: endpoints[index].lastProbeAt) >= settings.probeInterval
+    // A local read, or one with a short timeout, ends before any other probe is due.
+    if call.frameKind == .query,
+      now.nanoseconds(since: endpoints[index].lastProbeAt) >= settings.probeIntervalNanoseconds
     {
       sendProbe(to: index, now: now, into: &effects)
     }

@@ -54,5 +54,5 @@ package struct ClientSettings: Hashable, Sendable {
   /// The time after which a node is probed even if it keeps sending data.
   ///
   /// The probes after a silence are at most this far apart, so an idle client needs no others.
-  var probeInterval: UInt64 { 2 * idleTimeout.wholeNanoseconds }
+  var probeIntervalNanoseconds: UInt64 { 2 * idleTimeout.wholeNanoseconds }
 }

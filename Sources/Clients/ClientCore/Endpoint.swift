@@ -148,7 +148,7 @@ package struct Endpoint: Sendable {
   func probeDeadline(_ settings: ClientSettings) -> Instant {
     guard listenerCount + inFlightCounts.movable > 0, probedAt == nil else { return .distantFuture }
     let start = listenerCount > 0 ? lastProbeAt : max(lastProbeAt, inFlightSince)
-    return start.advanced(byNanoseconds: settings.probeInterval)
+    return start.advanced(byNanoseconds: settings.probeIntervalNanoseconds)
   }
 
   /// Estimates the current cluster time from the last value that the node reported.

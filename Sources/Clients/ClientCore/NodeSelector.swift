@@ -10,11 +10,11 @@ struct NodeSelector: Sendable {
   /// A node's reply to a probe.
   struct Report: Sendable {
     /// The report of a node that can't be reached, or has just rejected a request.
-    fileprivate static let worst = Report(canServe: false, lag: .max)
+    fileprivate static let worst = Report(canServe: false, lagNanoseconds: .max)
 
     let canServe: Bool
     /// The nanoseconds since the node was last known to be current.
-    let lag: UInt64
+    let lagNanoseconds: UInt64
   }
 
   /// Something that happened to an endpoint or to the spare connection.
@@ -56,7 +56,7 @@ struct NodeSelector: Sendable {
     var successor = 0
     var retryAt = Instant(nanoseconds: 0)
     /// The latest report, which is favorable until the endpoint has been tried.
-    var report = Report(canServe: true, lag: 0)
+    var report = Report(canServe: true, lagNanoseconds: 0)
     /// The time until which the report describes an open connection.
     var reportExpiry = Instant(nanoseconds: 0)
   }
@@ -108,16 +108,19 @@ struct NodeSelector: Sendable {
   func retryTime(of index: Int) -> Instant { entries[index].retryAt }
 
   /// Returns whether a node is too far behind for its watches.
-  func isStale(_ report: Report) -> Bool { report.lag > settings.quorumTimeout.wholeNanoseconds }
+  func isStale(_ report: Report) -> Bool {
+    report.lagNanoseconds > settings.quorumTimeout.wholeNanoseconds
+  }
 
   /// Returns whether a node is further behind than an election or a long distance explains.
   private func isBehind(_ report: Report) -> Bool {
-    report.lag > settings.quorumTimeout.wholeNanoseconds / 3
+    report.lagNanoseconds > settings.quorumTimeout.wholeNanoseconds / 3
   }
 
   /// Compares two nodes, with a margin that keeps a client from alternating between similar ones.
   private func isBetter(_ report: Report, than other: Report) -> Bool {
-    report.canServe && (!other.canServe || isBehind(other) && report.lag < other.lag / 3)
+    report.canServe
+      && (!other.canServe || isBehind(other) && report.lagNanoseconds < other.lagNanoseconds / 3)
   }
 
   // MARK: Events

@@ -51,6 +51,12 @@ import Testing
         #expect(cluster.links.count == connections, "\(node) \(call)")
       }
     }
+    var hasty = ScriptedCluster(harness: .init(endpoints: 1))
+    try hasty.run(seconds: 2, writing: true)
+    hasty.nodes[0] = .slow
+    let id = hasty.harness.call(read, within: .milliseconds(50))
+    try hasty.run(seconds: 1, writing: true)
+    #expect(hasty.harness.result(of: id) == .replied(Reply.done.encoded()))
     var embedded = ScriptedCluster(
       harness: .init(endpoints: 1) { $0.opensSpareConnections = false }
     )

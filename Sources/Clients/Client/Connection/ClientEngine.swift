@@ -362,7 +362,13 @@ actor ClientEngine: LoopDriver {
     guard let link = links.removeValue(forKey: id) else { return }
     if !isClosed { didFail(link.address, of: link.endpoint) }
     let failure = isClosed ? "the client is closed" : machine.reports[link.endpoint].failure
-    onEvent?(.disconnected(names[link.endpoint], reason: failure ?? "closed by client"))
+    reportDisconnection(from: link.endpoint, because: failure ?? "closed by client")
+  }
+
+  /// Tells the event hook that an endpoint has no connection, unless it has a second one.
+  private func reportDisconnection(from endpoint: Int, because reason: String) {
+    guard !links.values.contains(where: { $0.endpoint == endpoint }) else { return }
+    onEvent?(.disconnected(names[endpoint], reason: reason))
   }
 
   /// Performs pending effects until none remain, since performing an effect can produce more.
@@ -477,7 +483,7 @@ actor ClientEngine: LoopDriver {
 
   /// Reports a connection failure to the event hook and the state machine.
   private func fail(_ id: LinkID, _ endpoint: Int, because reason: String) {
-    onEvent?(.disconnected(names[endpoint], reason: reason))
+    reportDisconnection(from: endpoint, because: reason)
     machine.didDisconnect(id, because: reason, now: self.now, into: &effects)
   }
 
