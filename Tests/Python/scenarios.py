@@ -5,6 +5,7 @@ ROOST_INCIDENT_APP is the path of incidentapp, which stands for a Swift applicat
 """
 
 import contextlib
+import itertools
 import os
 import select
 import shutil
@@ -86,10 +87,10 @@ class Site(contextlib.ExitStack):
 
 
 class Balancer:
-    """One address that relays new connections to `backend`, and leaves the open ones alone."""
+    """One address that relays new connections to `backends` in turn, and keeps the open ones."""
 
     def __init__(self, backend):
-        self.backend = backend
+        self.backends = itertools.repeat(backend)
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
         background(self.serve)
@@ -99,7 +100,7 @@ class Balancer:
             background(self.relay, self.listener.accept()[0])
 
     def relay(self, client):
-        with client, socket.create_connection(tuple(self.backend.split(":"))) as node:
+        with client, socket.create_connection(tuple(next(self.backends).split(":"))) as node:
             while data := (source := select.select([client, node], [], [])[0][0]).recv(1 << 16):
                 (node if source is client else client).sendall(data)
 
@@ -156,7 +157,9 @@ def check_one_address(site):
         # A mirror opens its stream after it has listed the keys.
         site.client.put(f"{name}/key", "watching")
         assert read_line(follower) == "watching"
-        balancer.backend = site.nodes.endpoints[leader]
+        # Without health checks, every other connection still reaches a slow member.
+        indexes = [leader, victim] if fault == "slow" else [leader]
+        balancer.backends = itertools.cycle([site.nodes.endpoints[index] for index in indexes])
         if fault == "cut":
             site.nodes.isolate(victim)
         else:

@@ -303,6 +303,8 @@ class Transport:
         return http.client.HTTPResponse(cast(socket.socket, reader))
 
     def network_error(self, index: int, cause: Exception, is_sent: bool = False) -> Error:
+        # If the node's host has failed, each idle connection would cost another timeout.
+        self._close_idle(index)
         message = f"{self.addresses[index]}: {cause}"
         # In TLS 1.3, the node's verdict arrives as an alert after the client has sent its request.
         pattern = "CERTIFICATE|ALERT_(UNKNOWN_CA|DECRYPT_ERROR)"
@@ -311,6 +313,9 @@ class Transport:
         return Unavailable("unreachable", message, is_sent)
 
     def connect(self, index: int, request: Request) -> socket.socket:
+        """Returns the connection that was used last, whose node is known to work, or a new one."""
+        if idle := self._take_idle(index):
+            return idle
         address, timeout, deadline = self.addresses[index], request.patience, request.deadline
         sock = self._dial(address, timeout, deadline)
         if address.port and (context := self.credentials.context()):
@@ -330,7 +335,7 @@ class Transport:
         """Returns the status and body of a node's response."""
         sock, is_sent = None, False
         try:
-            sock = self._take_idle(index) or self.connect(index, request)
+            sock = self.connect(index, request)
             # A node can reject a request before it has read all of it, so look for the reason.
             with contextlib.suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLSyscallError):
                 _send(sock, self.encode(index, request), request.deadline)
@@ -344,11 +349,11 @@ class Transport:
                 sock.close()
             if not isinstance(cause, NETWORK_ERRORS):
                 raise
-            # If the node's host has failed, each idle connection would cost another timeout.
-            self._close_idle(index)
             raise self.network_error(index, cause, is_sent) from cause
         must_leave = response.status >= 500
-        if response.getheader("Roost-Stale") and now() > self._left_stale_node_at + SEARCH_INTERVAL:
+        # With a list of nodes, the probes of a call that has to wait make it leave.
+        is_stale = len(self.addresses) == 1 and response.getheader("Roost-Stale")
+        if is_stale and now() > self._left_stale_node_at + SEARCH_INTERVAL:
             must_leave, self._left_stale_node_at = True, now()
         if must_leave:
             self._avoid(index, sock)
