@@ -165,6 +165,18 @@ def check_lock_modes(client, nodes):
     expect_error("lockLost", write_while_revoked)
 
 
+def check_canceled_waiter(client):
+    """Checks that a wait that another thread ends leaves nothing in the queue."""
+    status = Request("GET", "/v1/locks/app/canceled")
+    with client.lock("app/canceled", ttl=600):
+        waiter = client.lock("app/canceled", ttl=600)
+        result = background(waiter.acquire)
+        wait_until(lambda: client._transport.request(status).body["waiterCount"], "the waiter")
+        waiter.release()
+        expect_error(roost.LockLost, lambda: result.result(120))
+        assert client._transport.request(status).body["waiterCount"] == 0
+
+
 def check_closed_waiter(client, nodes):
     """Checks that a waiter leaves the queue when it closes its socket or only its sending side."""
 
@@ -504,6 +516,7 @@ def run(fault_count, is_secure):
             check_idioms(client)
             check_long_cursor(client)
             check_lock_modes(client, nodes)
+            check_canceled_waiter(client)
             if is_secure:
                 check_leases(client, nodes)
                 check_probes(nodes, options)

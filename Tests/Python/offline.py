@@ -235,6 +235,9 @@ def check_release_ends_acquire():
     """Checks a release during a wait, during an outage, and just before a grant arrives."""
 
     def attempt(index, request):
+        if request.path.endswith("&cancel"):
+            methods.append("cancel")
+            raise roost.LockLost("lockNotHeld", "")
         methods.append(request.method)
         if request.method == "POST":
             assert methods == ["POST"], "the request was repeated after the release"
@@ -247,7 +250,7 @@ def check_release_ends_acquire():
         for options in ({}, {"timeout": 600}, {"blocking": False}):
             methods, lock = [], scripted(attempt).lock("a", ttl=3600)
             expect_error(roost.LockLost, lambda: lock.acquire(**options))
-            assert not lock.held and methods == (["POST"] if error else ["POST", "DELETE"])
+            assert not lock.held and methods == ["POST", "cancel" if error else "DELETE"]
 
 
 def check_release_before_acquire():

@@ -198,7 +198,7 @@ class Lock(Grant):
     def release(self) -> None:
         """Releases the lock, or lets it expire if the cluster is unavailable.
 
-        This also ends another thread's `acquire`, whose request expires within the TTL.
+        This also ends another thread's `acquire`, which leaves the queue.
         """
         try:
             if not self._was_requested:
@@ -236,10 +236,14 @@ class Lock(Grant):
         # All attempts share a key, and with it the place in the queue.
         request = request.with_key(str(uuid.uuid4()))
         deadline = now() + wait + _ANSWER_TIMEOUT
+        request.check_canceled()
         response = None
         while not response:
             try:
                 response = self._transport.request(request, deadline - now())
+            except Canceled:
+                self._withdraw(request)
+                raise
             except Error as error:
                 if error.code != "stillWaiting":
                     raise
@@ -253,6 +257,15 @@ class Lock(Grant):
             self._end()
             raise
         self._fence = fence
+
+    def _withdraw(self, request: Request) -> None:
+        """Leaves the queue, where the request would hold up the caller's next one for a TTL."""
+        try:
+            self._transport.request(request._replace(path=f"{request.path}&cancel", canceled=None))
+        except LockLost:
+            pass
+        except Error as error:
+            logger.warning("the request for lock %r is left to expire: %s", self.name, error)
 
 
 # A lock, or the name and fencing token of one that another process holds.

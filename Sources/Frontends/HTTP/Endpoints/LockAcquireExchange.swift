@@ -40,6 +40,8 @@ struct LockAcquireExchange: HTTPExchange {
   private let label: [UInt8]
   private let hasIdempotencyKey: Bool
   private let isPoll: Bool
+  /// Whether this attempt ends the request, instead of waiting for its result.
+  private let isCancellation: Bool
   private var pollDeadline = Instant.distantFuture
   private var session: SessionID?
   private var deadline = Instant.distantFuture
@@ -58,6 +60,10 @@ struct LockAcquireExchange: HTTPExchange {
     isPoll = try call.target.takeFlag("poll")
     guard hasIdempotencyKey || !isPoll else {
       throw HTTPError(.badRequest, "'poll' requires an Idempotency-Key")
+    }
+    isCancellation = try call.target.takeFlag("cancel")
+    guard hasIdempotencyKey || !isCancellation else {
+      throw HTTPError(.badRequest, "'cancel' requires an Idempotency-Key")
     }
     guard waitMilliseconds <= 3_600_000 else {
       throw HTTPError(.badRequest, "'wait' must not exceed 1h")
@@ -129,11 +135,17 @@ struct LockAcquireExchange: HTTPExchange {
         throw .unexpectedReply
       }
       try turn.validateFirstAttempt(at: opened.time)
+      guard !isCancellation else { return close(opened.session, &turn) }
       session = opened.session
       let timeout =
         Duration.milliseconds(waitMilliseconds) + turn.configuration.retryTimeout + .seconds(5)
       deadline = turn.context.now.advanced(by: timeout)
       acquire(in: opened.session, &turn)
+    case (.close, _) where isCancellation:
+      guard case .failure(let failure) = decoded, failure.code != .sessionExpired else {
+        throw requestEnded
+      }
+      throw HTTPError(failure)
     case (.acquire, .acquiring): try handleOutcome(decoded, &turn)
     case (.renew, .renewing(let token)):
       guard case .failure(let failure) = decoded else { return respond(token: token, &turn) }

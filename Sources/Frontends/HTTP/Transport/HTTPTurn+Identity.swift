@@ -127,7 +127,9 @@ extension HTTPRequest {
       Array($0.utf8)
     }
     fields += [head.target.path, body]
-    for parameter in head.target.parameters.sorted(by: { $0.name < $1.name }) {
+    // A lock request is canceled by repeating it with this parameter.
+    let parameters = head.target.parameters.filter { $0.name != "cancel" }
+    for parameter in parameters.sorted(by: { $0.name < $1.name }) {
       fields += [Array(parameter.name.utf8), parameter.value]
     }
     var hash: UInt64 = 0
