@@ -7,7 +7,7 @@ import RoostLibc
 /// script. Only one group can be in the foreground, so the terminal moves to whichever stops for
 /// it, and its signals are repeated to the other.
 package final class SharedTerminal {
-  /// The signal that asks an enclosing supervisor for the terminal, which other processes ignore.
+  /// The signal that asks another supervisor for the terminal, which other processes ignore.
   static let requestSignal = SIGURG
   /// The nanoseconds until SIGCONT is first repeated.
   private static let resumeInterval: UInt64 = 250_000_000
@@ -20,34 +20,23 @@ package final class SharedTerminal {
   package private(set) var isLent = false
   private let terminal: Descriptor
   private let caller: Int32
-  private let lendsAtStart: Bool
+  /// Whether Ctrl-C or Ctrl-\ was repeated to the caller while its group still had a leader.
+  private var didInterruptCaller = false
   private var command: Int32?
   /// The groups that have stopped for the terminal, oldest first.
   private var waiters: [Int32] = []
   private var resumeTimes: [UInt64] = []
+  private var nextRequestTime: UInt64 = 0
   private var warningTime = UInt64.max
 
   /// Whether standard input is the controlling terminal.
   static var isInput: Bool { tcgetpgrp(STDIN_FILENO) >= 0 }
-
-  /// Whether output goes to another program, which may be a pager.
-  private static var isOutputPiped: Bool {
-    [STDOUT_FILENO, STDERR_FILENO].contains { descriptor in
-      var status = stat()
-      // SAFETY: `fstat` writes only to `status`.
-      guard unsafe fstat(descriptor, &status) == 0 else { return false }
-      return [S_IFIFO, S_IFSOCK].contains(status.st_mode & S_IFMT)
-    }
-  }
 
   /// Returns `nil` unless this process shares a controlling terminal with its parent.
   package static func open() throws(SystemError) -> SharedTerminal? {
     let parent = getppid()
     let caller = getpgid(parent)
     guard caller > 0, getsid(parent) == getsid(0), SignalRelay.hasTerminal else { return nil }
-    // A program that ignores SIGTTIN fails instead of stopping, so don't wait for a stop unless a
-    // pipeline may need the terminal.
-    let lendsAtStart = isInput && !isOutputPiped
     // SAFETY: The path is a string literal.
     var descriptor = unsafe RoostLibc.open("/dev/tty", O_RDONLY | O_NONBLOCK | O_CLOEXEC)
     // A terminal in exclusive mode can't be opened again.
@@ -55,28 +44,24 @@ package final class SharedTerminal {
     guard descriptor >= 0 else { return nil }
     // This process is in the background, where using the terminal would otherwise stop it.
     signal(SIGTTOU, SIG_IGN)
-    return SharedTerminal(
-      Descriptor(adopting: descriptor),
-      try SignalObserver(),
-      caller: caller,
-      lendsAtStart: lendsAtStart
-    )
+    return SharedTerminal(Descriptor(adopting: descriptor), try SignalObserver(), caller: caller)
   }
 
-  private init(
-    _ terminal: consuming Descriptor,
-    _ observer: SignalObserver,
-    caller: Int32,
-    lendsAtStart: Bool
-  ) {
+  private init(_ terminal: consuming Descriptor, _ observer: SignalObserver, caller: Int32) {
     self.terminal = terminal
     self.observer = observer
     self.caller = caller
-    self.lendsAtStart = lendsAtStart
   }
 
   /// A descriptor that becomes readable when ``update(now:)`` has a signal to handle.
   package var descriptor: Int32? { observer?.descriptor }
+
+  /// Whether the command waits for the terminal, although no `fg` can give it back.
+  ///
+  /// The shell has forgotten the job, because an interrupt has ended the program that it started.
+  package var isStranded: Bool {
+    didInterruptCaller && waiters.contains { $0 == command } && kill(caller, 0) != 0
+  }
 
   private var foreground: Int32 { tcgetpgrp(terminal.rawValue) }
 
@@ -84,7 +69,8 @@ package final class SharedTerminal {
   func didStart(_ id: Int32) {
     command = id
     observer?.join(group: id)
-    if lendsAtStart, foreground == caller { moveTerminal(to: id) }
+    // A program that ignores SIGTTIN fails instead of stopping, so don't wait for a stop.
+    if Self.isInput, foreground == caller { moveTerminal(to: id) }
     // The command may have stopped before the observer joined it, and will now try again.
     send(SIGCONT, to: id)
   }
@@ -92,7 +78,8 @@ package final class SharedTerminal {
   /// Handles a signal that the terminal has sent to the caller's group.
   package func callerDidReceive(_ signalNumber: Int32) {
     switch signalNumber {
-    case SIGTTIN, SIGTTOU: if !waiters.contains(caller) { waiters.append(caller) }
+    case SIGTTIN, SIGTTOU, Self.requestSignal:
+      if !waiters.contains(caller) { waiters.append(caller) }
     // The parent keeps running, so the shell would never notice that its pipeline has stopped.
     case SIGTSTP: scheduleResumes()
     default: if let command { send(signalNumber, to: command) }
@@ -139,19 +126,25 @@ package final class SharedTerminal {
       return
     }
     if [SIGTTIN, SIGTTOU, Self.requestSignal].contains(signalNumber) {
-      guard !waiters.contains(command) else { return }
+      guard !waiters.contains(command), signalNumber != Self.requestSignal || sender != getpid()
+      else { return }
       waiters.append(command)
       warningTime = SystemClock.monotonicNanoseconds() + Self.warningDelay
     } else if isLent, sender != getpid(), sender != command {
       // The sender is the terminal, or a nested supervisor that repeats the terminal's signal.
+      if signalNumber != SIGWINCH, kill(caller, 0) == 0 { didInterruptCaller = true }
       send(signalNumber, to: caller)
       if signalNumber == SIGINT { SignalRelay.didPressInterrupt() }
     }
   }
 
   private func waitInBackground(_ now: UInt64) {
-    guard let command, waiters.contains(command), !isLent else { return }
-    send(Self.requestSignal, to: caller)
+    guard let command, waiters.contains(isLent ? caller : command) else { return }
+    // A nested or an enclosing supervisor may have the terminal.
+    if now >= nextRequestTime {
+      nextRequestTime = now + Self.resumeInterval
+      send(Self.requestSignal, to: isLent ? command : caller)
+    }
     guard now >= warningTime else { return }
     warningTime = .max
     // Standard error can block.

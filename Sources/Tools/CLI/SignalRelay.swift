@@ -54,7 +54,7 @@ package enum SignalRelay {
   ) async -> Int32 {
     supervisor.store(process.id, ordering: .relaxed)
     receiver.withLock { $0 = closure }
-    var numbers = hasTerminal ? [SIGTTIN, SIGTTOU, SIGWINCH] : []
+    var numbers = hasTerminal ? [SIGTTIN, SIGTTOU, SIGWINCH, SharedTerminal.requestSignal] : []
     // Ctrl-Z doesn't suspend a command that reads from the terminal, whichever group has it.
     if SharedTerminal.isInput { numbers.append(SIGTSTP) }
     numbers.forEach(catchSignal)

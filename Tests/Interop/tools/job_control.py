@@ -30,6 +30,8 @@ PROGRAMS = {
     "twice": "#!/bin/sh\nask; ask",
     "await": "#!/bin/sh\necho awaiting; until rm $1 2>/dev/null; do sleep 0.1; done; echo resumed",
     "idle": PYTHON + "signal.signal(2, signal.SIG_DFL); print('idling'); signal.pause()",
+    "call": PYTHON
+    + "import sys; signal.signal(2, signal.SIG_DFL); os.spawnvp(os.P_WAIT, 'kvctl', sys.argv[1:])",
     "ignore": PYTHON
     + """
 for number in signal.SIGTTIN, signal.SIGTTOU:
@@ -141,8 +143,9 @@ def check_pager(shell):
     for run in SUPERVISORS:
         shell.type(f"{run} sh -c 'seq 100; await go >&2' | less\n", "awaiting")
         shell.type("50g", "72")
-        shell.resume()
-        shell.type("q", "prompt:0:")
+        # The pager leaves the alternate screen. dash may still report it as stopped.
+        shell.type("q", "\x1b[?1049l")
+        shell.resume("prompt:")
 
 
 def check_prompts(shell):
@@ -163,10 +166,13 @@ def check_terminal_returns(shell):
 
 
 def check_ignored_stops(shell):
-    for command in ("$LOCK ignore", "$PUT ignore", "sh -c '$LOCK ignore; true'"):
+    for command in (
+        "$LOCK ignore",
+        "$PUT ignore",
+        "$LOCK ignore | cat",
+        "sh -c '$LOCK ignore; true'",
+    ):
         shell.answer(command, "prompt:0:")
-    # In a pipeline, the read fails instead of hanging.
-    shell.type("$LOCK env --ignore-signal=TTIN head -n 1 | cat\n", "Input/output error", "prompt:")
 
 
 def check_interrupted_scripts(shell):
@@ -177,6 +183,14 @@ def check_interrupted_scripts(shell):
         shell.answer(f"""bash -c 'echo | {run} sh -c "ask; idle"; touch continued'""", "idling")
         shell.type("\x03", "prompt:130:")
     assert not (shell.home / "continued").exists()
+
+
+def check_stranded_command(shell):
+    """Checks that a lock ends if its command needs the terminal after Ctrl-C ended its caller."""
+    shell.type("""call $LOCK sh -c 'trap : INT; idle; await go; ask'\n""", "idling")
+    shell.type("\x03", "prompt:130:")
+    shell.resume()
+    shell.nodes.kvctl("lock", shell.home.name, "--wait", "2m", "--", "true")
 
 
 def check_signals_arrive_once(shell):

@@ -180,6 +180,7 @@ struct Watchdog {
       if terminal?.isLent == true, !survivesHangUp, !SignalRelay.hasTerminal { stopBeforeExpiry() }
       let now = SystemClock.monotonicNanoseconds()
       terminal?.update(now: now)
+      if terminal?.isStranded == true { stopWithinGracePeriod() }
       handleOrphans(now)
       if now >= deadline - min(gracePeriod / 4, deadline) {
         isStopping = true
