@@ -386,7 +386,14 @@ final class EtcdClientDriver: TextClientDriver {
     cluster.hit(.watchCompacted)
     cluster.watches[current.index].isFinished = true
     watches[index] = SimulatedEtcdWatch(for: client, from: compactRevision, in: cluster)
-    if let stream = watchStream.take() { channel?.cancel(stream) }
+    guard let stream = watchStream else { return }
+    // If the stream were replaced every time, a short history would starve its other watches.
+    guard !cluster.faults.isHealed, client.random.chance(1, in: 2) else {
+      channel?.send(watches[index].makeCreateRequest(in: cluster), on: stream, isLast: false)
+      return
+    }
+    watchStream = nil
+    channel?.cancel(stream)
   }
 
   // MARK: Connections
