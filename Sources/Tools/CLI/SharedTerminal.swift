@@ -20,8 +20,8 @@ package final class SharedTerminal {
   package private(set) var isLent = false
   private let terminal: Descriptor
   private let caller: Int32
-  /// Whether Ctrl-C or Ctrl-\ was repeated to the caller while its group still had a leader.
-  private var didInterruptCaller = false
+  /// Whether the caller has received a signal that may end the leader of its group.
+  package var didInterruptCaller = false
   private var command: Int32?
   /// The groups that have stopped for the terminal, oldest first.
   private var waiters: [Int32] = []
@@ -139,11 +139,12 @@ package final class SharedTerminal {
   }
 
   private func waitInBackground(_ now: UInt64) {
-    guard let command, waiters.contains(isLent ? caller : command) else { return }
+    guard let command, !waiters.isEmpty else { return }
     // A nested or an enclosing supervisor may have the terminal.
     if now >= nextRequestTime {
       nextRequestTime = now + Self.resumeInterval
-      send(Self.requestSignal, to: isLent ? command : caller)
+      if waiters.contains(command) { send(Self.requestSignal, to: caller) }
+      if waiters.contains(caller), isLent { send(Self.requestSignal, to: command) }
     }
     guard now >= warningTime else { return }
     warningTime = .max

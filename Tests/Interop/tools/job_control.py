@@ -187,10 +187,11 @@ def check_interrupted_scripts(shell):
 
 def check_stranded_command(shell):
     """Checks that a lock ends if its command needs the terminal after Ctrl-C ended its caller."""
-    shell.type("""call $LOCK sh -c 'trap : INT; idle; await go; ask'\n""", "idling")
-    shell.type("\x03", "prompt:130:")
-    shell.resume()
-    shell.nodes.kvctl("lock", shell.home.name, "--wait", "2m", "--", "true")
+    for source in ("", "</dev/null"):
+        shell.type(f"call $LOCK sh -c 'trap : INT; idle; await go; ask' {source}\n", "idling")
+        shell.type("\x03", "prompt:130:")
+        shell.resume()
+        shell.nodes.kvctl("lock", shell.home.name, "--wait", "2m", "--", "true")
 
 
 def check_signals_arrive_once(shell):

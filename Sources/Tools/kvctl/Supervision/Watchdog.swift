@@ -223,6 +223,7 @@ struct Watchdog {
     case .hangUp: stopBeforeExpiry()
     case .terminate(let signal):
       didForwardSignal = true
+      terminal?.didInterruptCaller = true
       command.terminate(with: signal)
     case .relay(let signal): command.signalOnlyChild(signal)
     case .terminal(let signal): terminal?.callerDidReceive(signal)
