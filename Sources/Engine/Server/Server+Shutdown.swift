@@ -29,7 +29,7 @@ extension Server {
   /// The time for which a shutdown waits for a repair while a snapshot is being saved.
   ///
   /// This leaves time to exit before a service manager's usual 30-second limit.
-  private static let repairSaveTimeout = Duration.seconds(25)
+  private static let repairSaveTimeout = Duration.seconds(22)
 
   package mutating func beginShutdown() {
     context.node.isStopping = true

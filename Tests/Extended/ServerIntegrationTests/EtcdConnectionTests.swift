@@ -85,6 +85,9 @@ import Testing
     node.wait(seconds: 3)
     let newcomer = try connect(to: &node)
     #expect(node.driver.closed == [newcomer] && node.takeText(on: newcomer) == "")
+    let check = try node.open(sending: "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    node.settle()
+    #expect(node.takeText(on: check).hasPrefix("HTTP/1.1 503"))
     for (id, method) in zip(ids, methods) {
       #expect(!node.driver.server.isStopped)
       #expect(node.driver.takeSent(on: id).suffix(17) == Self.ping())
