@@ -4,6 +4,7 @@ Each handles the errors that its library documents for an outage, and exits on a
 reconnects or replaces its client. `Application.record` describes their output.
 """
 
+import contextlib
 import os
 import queue
 import sys
@@ -97,7 +98,13 @@ def etcd3gw_calls():
 
 
 def etcd3gw_watch(key):
-    events, _ = etcd3gw_client().watch(key)
+    from etcd3gw.exceptions import ConnectionTimeoutError
+
+    # Starting all the clients can delay a handshake. A watch that has begun is never reopened.
+    events = None
+    while events is None:
+        with contextlib.suppress(ConnectionTimeoutError):
+            events, _ = etcd3gw_client().watch(key)
     for event in events:
         emit(event["kv"]["value"].decode())
 
