@@ -1,4 +1,5 @@
 import RoostBase
+@testable import RoostReplica
 import RoostServer
 import RoostWire
 import Testing
@@ -52,6 +53,21 @@ import Testing
     let response = node.takeText(on: id)
     #expect(response.hasPrefix("HTTP/1.1 403 ") && response.contains("clientCertificateRequired"))
     #expect(response.ranges(of: "HTTP/1.1").count == 1)
+  }
+
+  @Test(arguments: [
+    ("GET /v1/keys/a", false, "HTTP/1.1 503 "), ("GET /v1/keys/a?local", true, "Roost-Stale: true"),
+    ("GET /v1/watch?startRevision=2", true, ": stale\n\nid: 1"),
+  ])
+  mutating func nodeThatWasNeverCurrentSaysSo(
+    request: String,
+    hasCertificate: Bool,
+    expected: String
+  ) throws {
+    let now = node.driver.server.now
+    node.driver.server.replica.leaderTracker = LeaderTracker(heartbeatInterval: .zero, now: now)
+    let id = try connect(sending: Self.head(request), hasCertificate: hasCertificate)
+    #expect(node.takeText(on: id).contains(expected))
   }
 
   @Test mutating func errorNamesUnknownUserOfCertificate() throws {

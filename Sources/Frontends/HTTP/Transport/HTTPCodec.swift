@@ -84,7 +84,7 @@ package struct HTTPCodec: ConnectionCodec {
         switch event {
         case .head(let parsedHead):
           head = parsedHead
-          if context.gate.isMissingCertificate { try restrictToProbe(context.node.service) }
+          if context.gate.isMissingCertificate { try restrictToProbe(on: context.node) }
           try hostValidator.validate(head, on: context.node, isEncrypted: context.isEncrypted)
           credential = head.token.map { Credential(token: $0) }
           admit(&context, &outbox, &output)
@@ -109,9 +109,11 @@ package struct HTTPCodec: ConnectionCodec {
   }
 
   /// Limits a client that lacks a required certificate to one liveness or readiness probe.
-  private mutating func restrictToProbe(_ state: ServiceState) throws(HTTPError) {
+  private mutating func restrictToProbe(on node: NodeInfo) throws(HTTPError) {
     guard HTTPRouter.isServedWithoutCertificate(head) else {
-      throw HTTPError(RejectionReason.missingCertificate(in: state))
+      // A member that has never been current may have yet to load the users from its leader.
+      if node.service == .serving, node.lag == .max { throw HTTPError(Failure(.busy)) }
+      throw HTTPError(RejectionReason.missingCertificate(in: node.service))
     }
     head.isPersistent = false
   }
