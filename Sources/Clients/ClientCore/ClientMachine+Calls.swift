@@ -210,8 +210,8 @@ extension ClientMachine {
   private mutating func didReject(_ id: CallID, _ call: PendingCall, with code: ErrorCode) {
     calls[id]?.rejection = code
     if call.purpose == .openSession { sessionRejection = code }
-    // An abandoned request would otherwise keep the cluster's window from moving.
-    if code == .windowExceeded { refreshAcknowledgment(id) }
+    // An abandoned request would otherwise keep the cluster from dropping the later replies.
+    if code == .windowExceeded || code == .overloaded { refreshAcknowledgment(id) }
   }
 
   /// Ends or retries a call after an error that needs no change to the request or the endpoint.

@@ -89,7 +89,7 @@ extension ClientMachine {
     return true
   }
 
-  /// Prepares a request for a retry after a `storedReplyLimit` or `windowExceeded` error.
+  /// Prepares a request for a retry after the cluster had no room for it or its reply.
   ///
   /// The updated request acknowledges as many earlier replies as possible, so that the cluster can
   /// discard its stored copies of them.

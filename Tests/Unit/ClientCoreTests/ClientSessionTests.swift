@@ -157,12 +157,13 @@ import Testing
     #expect(harness.result(of: id) == .replied(Self.writeReply.encoded()))
   }
 
-  @Test func acknowledgesCancelledRequestsIfClusterHasSmallerWindow() throws {
+  @Test(arguments: [ErrorCode.windowExceeded, .overloaded])
+  func acknowledgesCancelledRequestsIfClusterHasNoRoom(code: ErrorCode) throws {
     var (harness, link, firstCall) = try Self.makeSession()
     harness.machine.cancel(firstCall, now: harness.now, into: &harness.effects)
     let id = harness.put()
     _ = try harness.takeFrames()
-    harness.deliverReply(id, .failure(Failure(.windowExceeded)), on: link)
+    harness.deliverReply(id, .failure(Failure(code)), on: link)
     _ = harness.put()
     #expect(try Self.sequenceNumbers(in: harness.takeFrames()).last?.first == 3)
   }
