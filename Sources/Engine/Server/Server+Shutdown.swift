@@ -22,7 +22,7 @@ enum ShutdownPhase: Sendable {
 
 /// Graceful shutdown.
 extension Server {
-  /// The time for which a shutdown waits for its clients. An idle grpcio client reads this often.
+  /// The time for which a shutdown waits for clients, which is how often an idle grpcio reads.
   private static let acknowledgmentTimeout = Duration.seconds(5)
   /// The time for which a shutdown waits for a repair that isn't making progress.
   private static let repairTimeout = Duration.seconds(5)

@@ -10,9 +10,10 @@ import Testing
   @Test func clientMovesOnlyToBetterNode() throws {
     let rows: [(nodes: [Node], end: Int)] = [
       ([.cutOff, .current, .current], 1), ([.stuck, .stuck, .current], 2),
-      ([.slow, .cutOff, .current], 2), ([.slow, .frozen, .current], 2),
-      ([.cutOff, .cutOff, .slow], 2), ([.current, .current, .current], 0),
-      ([.slow, .slow, .slow], 0), ([.slow, .cutOff, .frozen], 0), ([.cutOff, .cutOff, .cutOff], 0),
+      ([.behind, .cutOff, .current], 2), ([.behind, .frozen, .current], 2),
+      ([.cutOff, .cutOff, .behind], 2), ([.current, .current, .current], 0),
+      ([.behind, .behind, .behind], 0), ([.behind, .cutOff, .frozen], 0),
+      ([.cutOff, .cutOff, .cutOff], 0),
     ]
     for (nodes, end) in rows {
       for (endpoints, writes) in [(3, false), (3, true), (1, false), (1, true)] {
@@ -38,7 +39,7 @@ import Testing
   @Test func callsLeaveUnlessTheyAreForOneNode() throws {
     let read = CallKind.query(.linearizable, .status)
     let rows: [(node: Node, call: CallKind, connections: Int)] = [
-      (.slow, read, 2), (.stuck, read, 2), (.cutOff, read, 2), (.stuck, .command(.keepAlive), 2),
+      (.behind, read, 2), (.stuck, read, 2), (.cutOff, read, 2), (.stuck, .command(.keepAlive), 2),
       (.cutOff, .status(endpoint: 0), 1),
     ]
     for (node, call, connections) in rows {
@@ -53,7 +54,7 @@ import Testing
     }
     var hasty = ScriptedCluster(harness: .init(endpoints: 1))
     try hasty.run(seconds: 2, writing: true)
-    hasty.nodes[0] = .slow
+    hasty.nodes[0] = .behind
     let id = hasty.harness.call(read, within: .milliseconds(50))
     try hasty.run(seconds: 1, writing: true)
     #expect(hasty.harness.result(of: id) == .replied(Reply.done.encoded()))
@@ -95,7 +96,7 @@ import Testing
 ///
 /// If the client has one endpoint, each new connection reaches the next node.
 private struct ScriptedCluster {
-  enum Node { case current, slow, stuck, cutOff, frozen }
+  enum Node { case current, behind, stuck, cutOff, frozen }
 
   var harness: ClientMachineHarness
   var nodes = [Node.current, .current, .current]
@@ -145,10 +146,10 @@ private struct ScriptedCluster {
   private mutating func respond(to header: FrameHeader, on link: LinkID, from index: Int) {
     let (id, node) = (CallID(header.correlationID), nodes[index])
     switch (header.kind, node) {
-    case (_, .frozen), (.query, .slow), (.cancelWatch, _): break
+    case (_, .frozen), (.query, .behind), (.cancelWatch, _): break
     case (.status, _) where header.correlationID == 0:
       let lag = Duration.seconds(node == .current ? 0 : 9)
-      harness.deliverStatus(canServe: node == .current || node == .slow, lag: lag, on: link)
+      harness.deliverStatus(canServe: node == .current || node == .behind, lag: lag, on: link)
     case (.status, _): harness.deliverReply(id, .done, on: link)
     case (_, .stuck): harness.deliverReply(id, .failure(Failure(.replicaTooStale)), on: link)
     case (.watch, _):

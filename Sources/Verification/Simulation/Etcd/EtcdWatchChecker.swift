@@ -3,7 +3,7 @@ import RoostWire
 
 /// Checks one watch's responses, across its streams, against the guarantees that etcd documents.
 struct EtcdWatchChecker {
-  /// The first six have their names from "etcd API guarantees."
+  /// A property of watches, of which the first six have their names from etcd's documentation.
   enum Guarantee: String {
     /// Events are in revision order.
     case ordered
