@@ -201,12 +201,16 @@ def check_restore(site):
 
 def check_lost_majority(site):
     """Checks that a failed write has the node's reason and a definite outcome."""
+    follower = site.start("follow", "app/config")
+    read_line(follower)
     leader = site.nodes.leader()
     for index in leader, (leader + 1) % 3:
         site.nodes.kill(index)
     time.sleep(TTL)
     text = "".join(site.start("put", "app/key").communicate(timeout=60))
     assert "majority" in text and "may have" not in text, text
+    if site.kind == "kvctl":
+        assert "the watch is stale" in background(follower.stderr.readline).result(60)
 
 
 def run(kind):

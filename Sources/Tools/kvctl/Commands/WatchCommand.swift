@@ -3,6 +3,7 @@ import RoostCLI
 import RoostClient
 import RoostPlatform
 import RoostReports
+import Synchronization
 
 /// Implements `kvctl watch`.
 enum WatchCommand {
@@ -92,9 +93,8 @@ enum WatchCommand {
     _ cluster: ClusterClient
   ) async throws -> Watch<[UInt8]> {
     var watch = try await cluster.watch(keys, as: [UInt8].self, after: revision, options: options)
-    watch.onInterruption = { reason in
-      Output.note(reason.map { "warning: the watch is stale: \($0)" } ?? "the watch has resumed")
-    }
+    let warning = StaleWatchWarning()
+    watch.onInterruption = { warning.update(reason: $0) }
     return watch
   }
 
@@ -177,5 +177,25 @@ enum WatchCommand {
     )
     report.name = fields[0]
     return report
+  }
+}
+
+/// Reports a watch that stays stale for longer than a failover takes, and its recovery.
+private final class StaleWatchWarning: Sendable {
+  /// The task that prints the warning, unless it is canceled first.
+  private let timer = Mutex<Task<Void, any Error>?>(nil)
+
+  deinit { timer.withLock { $0?.cancel() } }
+
+  func update(reason: String?) {
+    let next = reason.map { reason in
+      Task {
+        try await Task.sleep(for: .seconds(2))
+        Output.note("warning: the watch is stale: \(reason)")
+      }
+    }
+    guard let previous = timer.withLock({ exchange(&$0, with: next) }) else { return }
+    previous.cancel()
+    Task { if case .success = await previous.result { Output.note("the watch has resumed") } }
   }
 }
