@@ -144,7 +144,8 @@ private struct ScriptedCluster {
   }
 
   private mutating func respond(to header: FrameHeader, on link: LinkID, from index: Int) {
-    let (id, node) = (CallID(header.correlationID), nodes[index])
+    let id = CallID(header.correlationID)
+    let node = nodes[index]
     switch (header.kind, node) {
     case (_, .frozen), (.query, .behind), (.cancelWatch, _): break
     case (.status, _) where header.correlationID == 0:

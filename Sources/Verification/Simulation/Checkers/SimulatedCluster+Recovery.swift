@@ -104,8 +104,10 @@ extension SimulatedCluster {
   /// Runs for a while, and checks that no native client takes an impaired member for a current one.
   private func checkNativeClients(for duration: UInt64, on impaired: SimulatedNode) {
     let start = now
-    let (changeCount, watchCount) = (checker.record.changes.count, watches.count)
-    let (applied, committed) = (impaired.status?.applied, checker.commitIndex)
+    let changeCount = checker.record.changes.count
+    let watchCount = watches.count
+    let applied = impaired.status?.applied
+    let committed = checker.commitIndex
     let writer = OperatorClient(of: self, endpoints: nodes.indices.filter { $0 != impaired.index })
     while hasSlowMember, report.passed, now < start + duration {
       writer.put("filler", byteCount: 200)
