@@ -143,6 +143,7 @@ let package = Package(
     library("Support/Libc"),
     library("Support/Base", "CChecksum"),
     library("Support/Platform", "CSystem", "Libc"),
+    library("Support/Options", "Base", "Platform"),
 
     library("Consensus/Raft", "Base"),
     library("Consensus/Journal", "Raft"),
@@ -167,7 +168,7 @@ let package = Package(
     library("Frontends/Redis", "Codec"),
 
     library("Runtime/Disk", "EtcdSnapshot", "Platform"),
-    library("Runtime/Node", "Server", "Disk", "Client", "Reports"),
+    library("Runtime/Node", "Server", "Disk", "Client", "Reports", "Options"),
 
     library("Clients/ClientCore", "Wire"),
     library("Clients/Client", "ClientCore", "Values", "Platform"),
@@ -179,7 +180,7 @@ let package = Package(
     cLibrary("Verification/CJobHook"),
     library("Verification/Testing", "Simulation", "Client", "CJobHook"),
 
-    library("Tools/CLI", "Base", "Platform"),
+    library("Tools/CLI", "Options"),
     program("Tools/kvd", "Node", "HTTP", "Etcd", "Redis", "CLI"),
     program("Tools/kvctl", "Client", "Disk", "Reports", "CLI"),
     program("Tools/kvsim", "Simulation", "ModelChecker", "Fuzzer", "HTTP", "Etcd", "Redis", "CLI"),

@@ -35,6 +35,8 @@ public struct NodeError: Error, Sendable, Hashable, CustomStringConvertible {
   public let description: String
   /// Whether `kvd` reports the error as a mistake in its command line.
   package var isUsageError = false
+  /// The names of the options whose values caused the error.
+  var options: [String] = []
 
   static let stopped = Self(code: .stopped, description: "the node has stopped")
 
@@ -55,6 +57,12 @@ public struct NodeError: Error, Sendable, Hashable, CustomStringConvertible {
   static func outdated(_ text: String) -> Self { Self(code: .outdated, description: text) }
   static func missedCommands(_ text: String) -> Self {
     Self(code: .missedCommands, description: text)
+  }
+
+  func caused(by options: String...) -> Self {
+    var error = self
+    error.options = options
+    return error
   }
 }
 

@@ -1,6 +1,5 @@
 import RoostCLI
 import RoostNode
-import RoostPlatform
 
 /// Merges the options of `kvd` from the command line, the environment, and the config file.
 enum OptionSources {
@@ -19,7 +18,7 @@ enum OptionSources {
     environment: [String: String]
   ) throws(NodeError) -> Arguments {
     var arguments = commandLine
-    let path = try ServerArguments.mapUsageError { () throws(UsageError) in
+    let path = try OptionReader.mapUsageError { () throws(UsageError) in
       try arguments.validate(allowingRepeats: false)
       try arguments.rejectExtraArguments()
       let variables = Arguments(
@@ -31,7 +30,9 @@ enum OptionSources {
       arguments.addDefaults(from: variables, alternatives: alternatives)
       return try arguments.value(of: "config")
     }
-    if let path { arguments.addDefaults(from: try readFile(path), alternatives: alternatives) }
+    if let path {
+      arguments.addDefaults(from: try OptionReader.readFile(path), alternatives: alternatives)
+    }
     // A bump that is left over from a restore would let the revisions repeat.
     if arguments.has("force-new-cluster"), arguments.has("bump-revision"),
       !commandLine.has("bump-revision")
@@ -59,26 +60,5 @@ enum OptionSources {
       }
       return "ignoring unknown variable \(name)\(Spelling.suggestion(for: name, among: known))"
     }
-  }
-
-  private static func readFile(_ path: String) throws(NodeError) -> Arguments {
-    let bytes: [UInt8]
-    do throws(SystemError) {
-      bytes = try File.contents(of: path, limit: 1 << 20)
-    } catch {
-      let message = "cannot read the config file: \(error)"
-      throw error.isInputOutputError ? .disk(message) : .configuration(message)
-    }
-    guard let text = String(validating: bytes, as: UTF8.self) else {
-      throw .configuration("\(path) is not valid UTF-8")
-    }
-    let file = Arguments(configuration: text, path: path, options: ServerOptions.all)
-    try ServerArguments.mapUsageError { () throws(UsageError) in
-      try file.validate(allowingRepeats: false)
-    }
-    if let option = ServerOptions.notInConfigFile.first(where: { file.has($0.name) }) {
-      throw .usage("--\(option.name) in \(path) is not allowed in a config file")
-    }
-    return file
   }
 }

@@ -74,7 +74,7 @@ import Testing
     var file = Arguments(configuration: text, path: "f", options: Self.table)
     #expect(try file.integer("limit") == 4 && file.has("yes"))
     let error = #expect(throws: UsageError.self) { try file.validate() }
-    #expect(error?.message == "missing value for --wait in f")
+    #expect(error?.message == "missing value for --wait in f:4")
   }
 
   @Test func helpWrapsAndOmitsHiddenNames() {

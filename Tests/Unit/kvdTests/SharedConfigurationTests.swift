@@ -1,8 +1,8 @@
 import Foundation
 import RoostCLI
-import RoostNode
 import Testing
 
+@testable import RoostNode
 @testable import kvd
 
 /// Tests the options that let all nodes share one command line, config file, or environment.
@@ -120,6 +120,45 @@ import Testing
     let file = "tls-ca = ca.pem\ntls-key = /node.key"
     let tls = try #require(try parse("--dev --tls-certificate node.pem", file: file).tls)
     #expect([tls.authority, tls.key, tls.certificate] == ["/tmp/ca.pem", "/node.key", "node.pem"])
+  }
+
+  private func load(_ text: String, dataDirectory: String? = nil) throws -> NodeConfiguration {
+    let path = "/tmp/roost-\(UUID().uuidString).conf"
+    try text.write(toFile: path, atomically: false, encoding: .utf8)
+    defer { try? FileManager.default.removeItem(atPath: path) }
+    return try NodeConfiguration(contentsOfFile: path, dataDirectory: dataDirectory)
+  }
+
+  @Test func embeddedNodeReadsConfigFileLikeServer() throws {
+    let file = "cluster = prod\npeers = a,b\nhost-name = b\nallow-remote\nelection-timeout = 2s\n"
+    var expected = try parse("--data-dir d", file: file)
+    expected.frontends = []
+    expected.log = nil
+    expected.isStandalone = false
+    for (line, directory) in [("data-dir = d", nil), ("data-dir = other", "d"), ("", "d")] {
+      var loaded = try load(file + line, dataDirectory: directory)
+      #expect(loaded.peers == expected.peers)
+      // Equal dictionaries may describe their elements in different orders.
+      loaded.peers = expected.peers
+      #expect("\(loaded)" == "\(expected)")
+    }
+    let error = #expect(throws: NodeError.self) { try load(file) }
+    #expect(error?.description.hasPrefix("--data-dir is missing from /tmp/") == true)
+  }
+
+  @Test(arguments: [
+    "protocols = native", "http-host = a", "log-format = json", "dev", "check-config", "salvage",
+    "unknown", "id = 2", "id = x", "listen = a:1", "listen = 0.0.0.0", "peers = a,,b",
+    "peers = 1=a,1=b", "peers = 127.0.0.1,127.0.0.1", "cluster-id = 1", "segment-size = 20MB",
+    "heartbeat-interval = 1s", "restore = r", "bump-revision = 1", "join\nbootstrap",
+    "tls-key = missing\ntls-ca = missing\ntls-certificate = missing",
+  ])
+  func embeddedNodeReportsLineOfBadOption(text: String) throws {
+    let name = text.prefix { !$0.isWhitespace }
+    let others = ["id = 1", "cluster = a", "peers = 127.0.0.1"].filter { !$0.hasPrefix(name) }
+    let file = (["# A comment\r", "", text] + others).joined(separator: "\n")
+    let error = try #require(throws: NodeError.self) { try load(file, dataDirectory: "d") }
+    #expect(error.description.contains(try Regex("--\(name) in /tmp/[^ ]+conf:3")), "\(error)")
   }
 
   @Test(arguments: [

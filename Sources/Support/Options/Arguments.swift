@@ -21,13 +21,17 @@ package struct UsageError: Error {
 /// the values, and then call `finish`. Reading an option that isn't in the table, or reading it as
 /// the wrong kind, is a programmer error and traps.
 package struct Arguments {
+  private typealias Location = (file: String, line: Int)
+
   private struct Occurrence {
     let name: String
     var value: [UInt8]?
-    var file: String?
+    var location: Location?
     var variable: String?
 
-    var label: String { variable ?? "--\(name)" + (file.map { " in \($0)" } ?? "") }
+    var label: String {
+      variable ?? "--\(name)" + (location.map { " in \($0.file):\($0.line)" } ?? "")
+    }
   }
 
   private let table: [Option]
@@ -78,11 +82,13 @@ package struct Arguments {
   package init(configuration text: String, path: String, options: [Option]) {
     self.init([], options: options)
     file = path
-    for line in text.split(whereSeparator: { $0 == "\n" || $0 == "\r\n" }) {
+    let lines = text.split(omittingEmptySubsequences: false) { $0 == "\n" || $0 == "\r\n" }
+    for (number, line) in zip(1..., lines) {
       let parts = line.prefix { $0 != "#" }
         .split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false).map(Self.trimmed)
       guard parts != [""] else { continue }
-      add(parts[0], value: parts.count == 2 ? Array(parts[1].utf8) : nil) { nil }
+      let value = parts.count == 2 ? Array(parts[1].utf8) : nil
+      add(parts[0], value: value, at: (path, number)) { nil }
     }
   }
 
@@ -115,8 +121,13 @@ package struct Arguments {
     return String(text)
   }
 
-  private mutating func add(_ name: String, value: [UInt8]?, nextArgument: () -> [UInt8]?) {
-    var occurrence = Occurrence(name: name, value: value, file: file)
+  private mutating func add(
+    _ name: String,
+    value: [UInt8]?,
+    at location: Location? = nil,
+    nextArgument: () -> [UInt8]?
+  ) {
+    var occurrence = Occurrence(name: name, value: value, location: location)
     guard let option = table.first(where: { $0.name == name }) else {
       let suggestion = Spelling.suggestion(for: "--\(name)", among: table.visibleNames)
       return syntaxErrors.append("unknown option \(occurrence.label)\(suggestion)")
@@ -161,6 +172,11 @@ package struct Arguments {
     disabledFlags.formUnion(other.disabledFlags)
   }
 
+  /// Sets an option, in place of any value that was given.
+  package mutating func override(_ name: String, with value: String) {
+    occurrences.append(Occurrence(name: name, value: Array(value.utf8)))
+  }
+
   // MARK: Validation
 
   /// Throws if an option is unknown, lacks its value, or is repeated when that isn't allowed.
@@ -173,10 +189,15 @@ package struct Arguments {
     }
   }
 
+  /// Returns the option's name with its file and line, or `nil` unless it is from a config file.
+  package func labelInFile(of name: String) -> String? {
+    occurrences.last { $0.name == name && $0.location != nil }?.label
+  }
+
   /// Throws if any option or positional argument wasn't read.
-  package func finish() throws(UsageError) {
+  package func finish(for subject: String = "this form of the command") throws(UsageError) {
     if let unused = occurrences.first(where: { !namesRead.contains($0.name) }) {
-      throw UsageError("\(unused.label) does not apply to this form of the command", hint: hint)
+      throw UsageError("\(unused.label) does not apply to \(subject)", hint: hint)
     }
     try rejectExtraArguments()
   }
@@ -273,13 +294,13 @@ package struct Arguments {
   /// Returns the option's text, which must not be empty.
   package mutating func string(_ name: String) throws(UsageError) -> String {
     if let text = try value(of: name), !text.isEmpty { return text }
-    throw try require(name).value.invalid(expected: "a nonempty value")
+    throw try invalid(name, expected: "a nonempty value")
   }
 
   /// Returns a path, resolving it against the config file's directory if it came from that file.
   package mutating func path(_ name: String) throws(UsageError) -> String {
     let path = try string(name)
-    guard !path.hasPrefix("/"), let file = read(name).occurrence.file,
+    guard !path.hasPrefix("/"), let file = read(name).occurrence.location?.file,
       let slash = file.lastIndex(of: "/")
     else { return path }
     return String(file[...slash]) + path
@@ -329,14 +350,19 @@ package struct Arguments {
     _ transform: (String) -> Value?
   ) throws(UsageError) -> Value {
     if let text = try value(of: name), let value = transform(text) { return value }
-    throw try require(name).value.invalid(expected: expected)
+    throw try invalid(name, expected: expected)
+  }
+
+  /// Returns an error that names the option's value, its source, and the expected form.
+  package mutating func invalid(_ name: String, expected: String) throws(UsageError) -> UsageError {
+    try require(name).value.invalid(expected: expected)
   }
 
   private mutating func require(
     _ name: String
   ) throws(UsageError) -> (kind: Option.Kind, value: ArgumentValue) {
     guard let text = try value(of: name) else {
-      throw UsageError("--\(name) is missing", hint: hint)
+      throw UsageError("--\(name) is missing" + (file.map { " from \($0)" } ?? ""), hint: hint)
     }
     let (option, occurrence) = read(name)
     return (option.kind, ArgumentValue(text, for: occurrence.label))

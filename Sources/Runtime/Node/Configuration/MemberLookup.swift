@@ -1,6 +1,6 @@
-import RoostCLI
-import RoostNode
+import RoostOptions
 import RoostPlatform
+import RoostValues
 
 /// Derives a node's member ID from the peer list, so that all nodes can share one configuration.
 struct MemberLookup {
@@ -53,7 +53,8 @@ struct MemberLookup {
       """
       : "cannot derive the member ID: several peers match this host (\(list)); pass --id"
     // During a boot, the name server or the host's own address may not be up yet.
-    throw hasLocalAddress ? .configuration(message) : .hostNotReady(message)
+    let error: NodeError = hasLocalAddress ? .configuration(message) : .hostNotReady(message)
+    throw error.caused(by: "peers")
   }
 
   /// Returns whether the peer's name is the host name with a domain added or removed.

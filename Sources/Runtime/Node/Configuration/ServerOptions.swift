@@ -1,71 +1,17 @@
 import RoostBase
-import RoostCLI
-import RoostNode
+package import RoostOptions
 
-/// The option table and help text of `kvd`.
-enum ServerOptions {
-  static let protocols = ["native", "http", "etcd", "redis"]
-  static let all = [cluster, network, tls, storage, tuning, diagnostics, notInConfigFile].flatMap {
-    $0
-  }
-
-  static let usage = """
-    usage: kvd --dev [OPTIONS]
-           kvd --config FILE [OPTIONS]
-           kvd --cluster NAME --data-dir DIR --peers LIST [OPTIONS]
-           kvd --cluster NAME --data-dir DIR --id N --join --listen ADDRESS
-           kvd --force-new-cluster --data-dir DIR [OPTIONS]
-    """
-
-  /// The text to print if there are no options.
-  static let introduction = """
-    \(usage)
-
-    To try Roost, run 'kvd --dev'. To generate the certificates and config files of
-    a production cluster, run 'kvctl setup HOST...'. 'kvd --help' lists all options.
-    """
+/// The options of `kvd`, and of the config files that it shares with embedded nodes.
+package enum ServerOptions {
+  package static let protocols = ["native", "http", "etcd", "redis"]
+  package static let all = Array(
+    [cluster, network, tls, storage, tuning, diagnostics, notInConfigFile].joined()
+  )
 
   /// The data directory of `--dev`.
-  static let developmentDirectory = "roost-dev"
+  package static let developmentDirectory = "roost-dev"
 
-  static var help: String {
-    """
-    \(usage)
-
-    Runs one node of a Roost cluster and logs to standard error. SIGTERM and SIGINT
-    shut it down gracefully. Durations and sizes need a unit, as in 300ms or 64MiB.
-    A node without data waits for 'kvctl init' or 'kvctl member add'.
-
-    Each option can also be set with an environment variable, such as KVD_DATA_DIR
-    for --data-dir. Flags take true or false. The command line takes precedence over
-    the environment, which takes precedence over the config file.
-
-    \(Help.section("Cluster", options: cluster))
-
-    \(Help.section("Network", options: network))
-
-    \(Help.section("TLS (PEM files, reloaded every 10s and on SIGHUP)", options: tls))
-
-    \(Help.section("Storage", options: storage))
-
-    \(Help.section("Timeouts and limits", options: tuning))
-
-    \(Help.section("Diagnostics", options: diagnostics))
-
-    \(Help.section("Not allowed in a config file", options: notInConfigFile))
-
-    Exit codes:
-      0   clean shutdown
-      64  usage error
-      65  data is incomplete, corrupt, or belongs to another node
-      69  address unavailable
-      71  out of threads or file descriptors
-      74  disk I/O error, or the data directory is locked or inaccessible
-      78  invalid configuration
-    """
-  }
-
-  private static let cluster = [
+  package static let cluster = [
     Option(
       "dev",
       help: """
@@ -117,7 +63,7 @@ enum ServerOptions {
     ),
   ]
 
-  private static let network = [
+  package static let network = [
     Option(
       "listen",
       .text("ADDRESS"),
@@ -149,7 +95,7 @@ enum ServerOptions {
     ),
   ]
 
-  static let tls = [
+  package static let tls = [
     Option("tls-certificate", .text("FILE"), help: "This node's certificate"),
     Option("tls-key", .text("FILE"), help: "This node's private key"),
     Option("tls-ca", .text("FILE"), help: "CA certificates for verifying clients and peers"),
@@ -167,7 +113,7 @@ enum ServerOptions {
     ),
   ]
 
-  private static let storage = [
+  package static let storage = [
     Option(
       "data-dir",
       .text("DIR"),
@@ -223,7 +169,7 @@ enum ServerOptions {
     Option("no-io-uring", help: "Write the log on a thread instead of using io_uring"),
   ]
 
-  private static let tuning = [
+  package static let tuning = [
     Option(
       "heartbeat-interval",
       timeout,
@@ -270,7 +216,7 @@ enum ServerOptions {
     Option("no-busy-poll", help: "Don't poll briefly for more work before sleeping"),
   ]
 
-  private static let diagnostics = [
+  package static let diagnostics = [
     Option("check-config", help: "Validate the configuration and exit"),
     Option(
       "log-format",
@@ -290,7 +236,7 @@ enum ServerOptions {
     ),
   ]
 
-  static let notInConfigFile = [
+  package static let notInConfigFile = [
     Option(
       "config",
       .text("FILE"),

@@ -1,5 +1,6 @@
 import RoostBase
 public import RoostClient
+import RoostOptions
 import RoostPlatform
 import RoostRaft
 import RoostStore
@@ -131,6 +132,29 @@ public struct NodeConfiguration: Sendable {
     self.dataDirectory = dataDirectory
   }
 
+  /// Loads a config file, such as the `roost.conf` that `kvctl setup` writes for each host.
+  ///
+  ///     var configuration = try NodeConfiguration(contentsOfFile: "/etc/roost/roost.conf")
+  ///     configuration.frontends = [.http()]
+  ///
+  /// The file has the options of `kvd`, except for `protocols`, `http-host`, `log-format`, `dev`,
+  /// and `check-config`. Set ``frontends`` and ``log`` instead. Environment variables are ignored.
+  /// If the file has no `id`, the host finds itself among the peers, which may block on DNS.
+  ///
+  /// - Parameters:
+  ///   - path: The file's path. The paths of TLS files are relative to it.
+  ///   - dataDirectory: The directory to use instead of the file's `data-dir`.
+  /// - Throws: ``NodeError`` with the file, line, and option of an invalid or unsupported setting.
+  public init(contentsOfFile path: String, dataDirectory: String? = nil) throws(NodeError) {
+    var file = try OptionReader.readFile(path)
+    if let dataDirectory { file.override("data-dir", with: dataDirectory) }
+    self = try OptionReader.read(&file)
+    try OptionReader.mapUsageError { () throws(UsageError) in
+      try file.finish(for: "an embedded node")
+    }
+    do { try check() } catch { throw error.located(in: file) }
+  }
+
   /// Parses a list of peers.
   ///
   /// - Parameter text: A comma-separated list such as `1=127.0.0.1:7401,2=127.0.0.1:7402`.
@@ -237,7 +261,7 @@ extension NodeConfiguration {
         election timeout (\(timing.minElection)) must be at least three times the heartbeat \
         interval (\(timing.heartbeat)), and both must be positive
         """
-      )
+      ).caused(by: "election-timeout", "heartbeat-interval")
     }
     guard (0...16 << 30).contains(limits.scrubBytesPerSecond) else {
       throw .configuration(
@@ -253,10 +277,16 @@ extension NodeConfiguration {
         "invalid segment size \(limits.segmentBytes): expected a multiple of 1MiB, 16MiB to 4GiB"
       )
     }
-    guard peers.count <= Membership.memberLimit else {
-      throw .configuration("too many peers (limit \(Membership.memberLimit))")
+    let members: [(id: UInt64, address: String)]
+    do { members = try self.members() } catch { throw error.caused(by: "peers") }
+    do {
+      return ValidatedConfiguration(listen: try listenAddress(), members: members)
+    } catch {
+      throw listen == nil ? error.caused(by: "join", "peers") : error.caused(by: "listen")
     }
-    let members = try members()
+  }
+
+  private func listenAddress() throws(NodeError) -> SocketAddress {
     guard let listenAddress = listen ?? peers[id] else {
       throw .configuration("--join requires --listen")
     }
@@ -270,10 +300,13 @@ extension NodeConfiguration {
       )
     }
     if !address.isLoopback, !allowsRemote { try checkRemoteAccess(at: listenAddress) }
-    return ValidatedConfiguration(listen: address, members: members)
+    return address
   }
 
   private func members() throws(NodeError) -> [(id: UInt64, address: String)] {
+    guard peers.count <= Membership.memberLimit else {
+      throw .configuration("too many peers (limit \(Membership.memberLimit))")
+    }
     var members: [(id: UInt64, address: String)] = []
     var seen: Set<String> = []
     for (id, text) in peers.sorted(by: { $0.key < $1.key }) {
@@ -331,7 +364,9 @@ extension NodeConfiguration {
   /// - Throws: ``NodeError`` if a setting or TLS file is invalid.
   package func check() throws(NodeError) {
     let members = try validated().members
-    _ = try loadCertificates()
+    do { _ = try loadCertificates() } catch {
+      throw error.caused(by: "tls-ca", "tls-peer-ca", "tls-certificate", "tls-key")
+    }
     // A starting node makes this check against the addresses in its membership instead.
     guard replacesMembersAutomatically, tls == nil,
       let remote = members.first(where: { SocketAddress($0.address)?.isLoopback != true })
@@ -341,7 +376,7 @@ extension NodeConfiguration {
       --auto-replace is enabled and member address \(remote.address) isn't on loopback, so members \
       must use TLS; pass --tls-certificate, --tls-key, and --tls-ca
       """
-    )
+    ).caused(by: "auto-replace")
   }
 
   /// Loads the certificates specified by ``tls``, or returns `nil` if TLS is disabled.
