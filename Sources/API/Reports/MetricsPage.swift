@@ -15,6 +15,7 @@ package struct MetricsPage {
   package init(_ status: NodeStatus) {
     self.status = status
     appendRaftMetrics()
+    appendReadiness()
     appendMemberMetrics()
     appendRequestMetrics()
     appendStoreMetrics()
@@ -104,6 +105,15 @@ package struct MetricsPage {
   /// Whether the node is a leader or has recently heard from one.
   package var hasLeader: Bool {
     status.leader != .zero && status.nanosecondsSinceContact < 1_000_000_000
+  }
+
+  private mutating func appendReadiness() {
+    let help = "1 for this node's state, which is ready or the reason that it can't serve."
+    appendFamily("roost_readiness", .gauge, help)
+    for code in ReadinessCode.allCases {
+      let isCurrent = status[.readiness] == code.rawValue
+      appendSample("roost_readiness", "state=\"\(code)\"", isCurrent ? "1" : "0")
+    }
   }
 
   private mutating func appendRaftMetrics() {

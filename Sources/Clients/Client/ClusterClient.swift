@@ -150,13 +150,13 @@ public final class ClusterClient: Sendable {
   func call(_ kind: CallKind, within timeout: Duration?) async throws -> Reply {
     let timeout = Self.deadline.map { clock.now.duration(to: $0) } ?? timeout
     guard let hook = configuration.hooks.call else {
-      return try Self.reply(from: await engine.call(kind, within: timeout).result)
+      return try reply(from: await engine.call(kind, within: timeout).result)
     }
     let start = clock.now
     let key = kind.key.map { Key(bytes: $0) }
     let onCompletion = hook(ClientHooks.CallStart(operation: kind.name, key: key))
     let completion = await engine.call(kind, within: timeout)
-    let result = Result { try Self.reply(from: completion.result) }
+    let result = Result { try reply(from: completion.result) }
     let error: (any Error)? = if case .failure(let error) = result { error } else { nil }
     onCompletion(
       ClientHooks.CallEnd(
@@ -189,9 +189,9 @@ public final class ClusterClient: Sendable {
     }
   }
 
-  private static func reply(from result: CallResult) throws -> Reply {
+  private func reply(from result: CallResult) throws -> Reply {
     switch result {
-    case .failed(let failure): throw RoostError.error(for: failure)
+    case .failed(let failure): throw RoostError.error(for: failure, of: self)
     case .replied(let bytes):
       guard let reply = try? Reply(decodingAll: bytes) else { throw RoostError.unexpectedReply }
       if case .failure(let failure) = reply { throw RoostError(failure) }

@@ -56,7 +56,7 @@ public struct RoostError: Error, Sendable, Hashable, CustomStringConvertible {
     case timedOut
     /// The client's session ended before the call completed.
     case sessionEnded
-    /// The client was closed.
+    /// The client was closed, or the node in its process was removed from the cluster.
     case closed
 
     // Request errors.
@@ -197,11 +197,6 @@ extension RoostError {
     return RoostError(.unreachable, message, mayHaveHappened: false, endpoints: endpoints)
   }
 
-  package static let closed = RoostError(.closed, "the client was closed")
-
-  /// The error of a call whose closure was canceled because its client is closing.
-  static let interruptedByClose = RoostError(.closed, closed.summary, mayHaveHappened: true)
-
   static let fenced = RoostError(.fenced, ErrorCode.fenced.message)
 
   static let unexpectedReply = RoostError(
@@ -249,7 +244,7 @@ extension RoostError {
   // MARK: Client-side failures
 
   /// Returns the error to throw for a call that failed without a reply.
-  static func error(for failure: CallFailure) -> any Error {
+  static func error(for failure: CallFailure, of client: ClusterClient) -> any Error {
     let (code, description): (Code, String)
     let lacksLeader = [.noQuorum, .notLeader, .replicaTooStale].contains(failure.rejection)
     let request = failure.request.map {
@@ -283,7 +278,7 @@ extension RoostError {
       description = "the client's session expired"
     case .closed:
       code = .closed
-      description = Self.closed.description
+      description = client.closedError().summary
     }
     return RoostError(
       code,
@@ -368,6 +363,7 @@ extension LockLoss: CustomStringConvertible {
     case .forced: "an operator force-released it"
     case .sessionEnded: "the client's session expired"
     case .unproven: "the session could not be renewed in time, or the user may no longer use it"
+    case .nodeRemoved: "this node was removed from the cluster"
     }
   }
 }

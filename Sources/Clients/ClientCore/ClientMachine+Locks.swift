@@ -185,7 +185,8 @@ extension ClientMachine {
     dropAllGrants(.unproven, into: &effects)
   }
 
-  mutating func dropAllGrants(_ loss: ClientNotice.Loss, into effects: inout ClientEffects) {
+  package mutating func dropAllGrants(_ loss: ClientNotice.Loss, into effects: inout ClientEffects)
+  {
     for token in heldGrants.tokens { effects.notices.append(.lockLost(token: token, loss)) }
     heldGrants = HeldGrants()
   }

@@ -11,6 +11,8 @@ package enum ClientNotice: Equatable, Sendable {
     case sessionEnded
     /// The session wasn't renewed in time and may expire, or the user may no longer use the lock.
     case unproven
+    /// The node in the client's process was removed from the cluster.
+    case nodeRemoved
   }
 
   /// A grant was lost.

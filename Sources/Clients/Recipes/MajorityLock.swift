@@ -193,8 +193,11 @@ private actor MajorityLockDriver {
     tick()
     while true {
       try Task.checkCancellation()
-      let openCount = acceptors.clusters.count { !$0.isClosing }
-      guard openCount > acceptors.clusters.count / 2 else { throw RoostError.closed }
+      let closing = acceptors.clusters.filter(\.isClosing)
+      let openCount = acceptors.clusters.count - closing.count
+      guard openCount > acceptors.clusters.count / 2 else {
+        throw closing[0].closedError()
+      }
       if let token = usableToken {
         holder = closure
         tick()

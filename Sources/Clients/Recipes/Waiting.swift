@@ -67,7 +67,7 @@ extension Keyspace {
       }
       while let trigger = try await retrying(while: canRetry, attempt) {
         switch trigger {
-        case .delay(let delay): try await cluster.clock.sleep(for: delay)
+        case .delay(let delay): try await cluster.sleepUnlessClosed(for: delay)
         case .removal(let keys, let revision): _ = try await nextRemoval(of: keys, after: revision)
         }
       }

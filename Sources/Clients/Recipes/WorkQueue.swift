@@ -263,7 +263,7 @@ public struct WorkQueue<Job: Storable>: Sendable {
     }
     guard !Task.isCancelled, !store.space.cluster.isClosing else {
       try await store.requeue(element, attempts: attempt - 1)
-      return .stopped(Task.isCancelled ? CancellationError() : RoostError.closed)
+      return .stopped(Task.isCancelled ? CancellationError() : store.space.cluster.closedError())
     }
     let delivery = Delivery(job: job, attempt: attempt, store: store, element: element)
     return try await deliver(delivery, drainTimeout: drainTimeout, to: work)

@@ -37,6 +37,7 @@ extension Replica {
     status[.clusterIdentity] = consensus.membership.identity.rawValue
     status[.vote] = consensus.vote.rawValue
     status[.fault] = UInt64(localFault(now: now)?.rawValue ?? 0)
+    status[.readiness] = readiness.rawValue
     describeState(in: &status)
     status.nanosecondsSinceContact = nanosecondsSinceLeaderContact(now: now)
     let progress = consensus.memberStatus

@@ -142,7 +142,11 @@ package struct Replica: Sendable {
     snapshotScheduler = SnapshotScheduler(threshold: snapshotByteCount)
     applier = EntryApplier(applied: initialState.metadata.index)
     leaderTracker = LeaderTracker(heartbeatInterval: settings.heartbeatInterval, now: now)
-    serviceMonitor = ServiceMonitor(heartbeatInterval: settings.heartbeatInterval, now: now)
+    serviceMonitor = ServiceMonitor(
+      heartbeatInterval: settings.heartbeatInterval,
+      isMember: consensus.isMember,
+      now: now
+    )
     let entry = initialState.entries.last {
       $0.kind == .membership && $0.index > initialState.metadata.index
         && $0.index <= initialState.commitHint

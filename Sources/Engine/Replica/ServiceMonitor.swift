@@ -19,6 +19,7 @@ struct ServiceMonitor: Sendable {
     /// Whether the node is applying entries or loading a snapshot.
     let isWorking: Bool
     let isDiskFull: Bool
+    var isHalted = false
   }
 
   /// The nanoseconds without progress behind a leader after which a node is stuck.
@@ -29,6 +30,11 @@ struct ServiceMonitor: Sendable {
   private static let maxTurnInterval: UInt64 = 500_000_000
 
   private(set) var state = ServiceState.serving
+  private(set) var readiness = ReadinessCode.noLeader
+  /// Whether the node was a member at startup or has been ready since.
+  ///
+  /// Until then, it may be joining, and replaying a removal that precedes its addition.
+  private(set) var hasBeenMember: Bool
   /// The nanoseconds for which a message from the leader shows that it is reachable.
   private let contactTimeout: UInt64
   private var lastUpdate: Instant
@@ -40,7 +46,8 @@ struct ServiceMonitor: Sendable {
   /// Whether the node was stuck, and hasn't caught up since.
   private var isStuck = false
 
-  init(heartbeatInterval: Duration, now: Instant) {
+  init(heartbeatInterval: Duration, isMember: Bool, now: Instant) {
+    hasBeenMember = isMember
     contactTimeout = 3 * heartbeatInterval.wholeNanoseconds
     lastUpdate = now
   }
@@ -67,6 +74,20 @@ struct ServiceMonitor: Sendable {
     } else {
       state = hasLeader ? .serving : .leaderless(since: now.earlier(by: leaderlessNanoseconds))
     }
+    updateReadiness(observation)
+  }
+
+  private mutating func updateReadiness(_ observation: Observation) {
+    let maxLag = max(ServiceState.maxLagNanoseconds, contactTimeout)
+    readiness =
+      switch state {
+      case .serving: observation.staleness > maxLag ? .lagging : .ready
+      case .leaderless: observation.isHalted ? .halted : .noLeader
+      case .unavailable(.notMember, _, _): hasBeenMember ? .removed : .notMember
+      case .unavailable(.diverged, _, _): .diverged
+      case .unavailable(_, _, let isDiskFull): isDiskFull ? .diskFull : .stuck
+      }
+    if readiness == .ready { hasBeenMember = true }
   }
 
   private mutating func updateStall(_ observation: Observation, elapsed: UInt64) {
@@ -89,7 +110,7 @@ extension Replica {
     if injectedBug == .stuckNodeKeepsClients { serviceMonitor.didReceiveData() }
     #endif
     let observation = ServiceMonitor.Observation(
-      error: isDiverged ? .diverged : isNonMember ? .notMember : nil,
+      error: isNonMember ? .notMember : isDiverged ? .diverged : nil,
       // A halted node counts as diverged once another member has applied the entry.
       hasLeader: leader != .zero && !isHalted,
       nanosecondsSinceContact: consensus.isLeader ? 0 : nanosecondsSinceLeaderContact(now: now),
@@ -98,11 +119,17 @@ extension Replica {
       staleness: leaderTracker.staleness(now: now),
       isWorking: applier.canApply || isLoadingState && isStorageWorking(now: now),
       // The level doesn't show whether there is room for the leader's snapshot.
-      isDiskFull: disk.level < .available || wasLastSnapshotRejected
+      isDiskFull: disk.level < .available || wasLastSnapshotRejected,
+      isHalted: isHalted
     )
     serviceMonitor.update(observation, now: now)
     return serviceMonitor.state
   }
+
+  package var readiness: ReadinessCode { serviceMonitor.readiness }
+
+  /// Whether this process has seen its node leave the cluster.
+  package var wasRemoved: Bool { isNonMember && serviceMonitor.hasBeenMember }
 
   /// The error for requests that need this node to apply further entries, if it is unavailable.
   var serviceError: ErrorCode? {
@@ -114,13 +141,16 @@ extension Replica {
 
   /// Returns the error for a native client's write, if this node is unavailable.
   ///
-  /// A stuck node could forward it, but its clients would then keep locks that they can't use.
-  package func serviceError(forWrite header: RequestHeader) -> ErrorCode? {
+  /// A stuck node could forward it, but its clients would then keep locks that they can't use. The
+  /// same goes for a lagging follower and the clients in its process, which can't leave it.
+  package func serviceError(forWrite header: RequestHeader, isInProcess: Bool) -> ErrorCode? {
     #if INJECTED_BUGS
     if injectedBug == .stuckNodeForwardsWrites { return nil }
     #endif
-    guard let serviceError, !header.traits.givesUpLocks else { return nil }
-    return rejection ?? serviceError
+    var error = serviceError
+    if isInProcess, readiness == .lagging, !consensus.isLeader { error = .replicaTooStale }
+    guard let error, !header.traits.givesUpLocks else { return nil }
+    return rejection ?? error
   }
 
   /// Returns the nanoseconds since this node was last both current and able to serve.

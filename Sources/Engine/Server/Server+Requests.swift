@@ -66,8 +66,11 @@ extension Server {
     }
     if let header {
       if let failure = peerTLSError(for: header, body) { return effects.reply(failure, to: ticket) }
+      let isInProcess = connections[id].source == .thisProcess
       // Each frontend refuses writes in its own way, and still cleans up after its connections.
-      if !request.isTranslated, let code = replica.serviceError(forWrite: header) {
+      if !request.isTranslated,
+        let code = replica.serviceError(forWrite: header, isInProcess: isInProcess)
+      {
         return effects.reply(Failure(code), to: ticket)
       }
       if header.isSmallRenewal { connections[id].activity.sendsRenewals = true }

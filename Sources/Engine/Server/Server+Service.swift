@@ -9,6 +9,7 @@ extension Server {
   mutating func updateServiceState() {
     context.node.service = replica.updateServiceState(now: now)
     context.node.lagNanoseconds = replica.lagNanoseconds(now: now)
+    readiness = replica.readiness
     switch context.node.service {
     case .unavailable(.replicaTooStale, _, _) where !hasLoggedStall:
       hasLoggedStall = true

@@ -88,6 +88,8 @@ package struct Server: Sendable {
   /// Whether ``bootstrap`` exists, for hot paths, because testing the optional copies it.
   var hasBootstrapState = false
   var hasLoggedStall = false
+  /// The replica's readiness, which is stored because the driver would copy the server for a call.
+  package internal(set) var readiness = ReadinessCode.noLeader
   var shutdownPhase: ShutdownPhase?
   /// Whether the driver has been told to exit, which the replica may request repeatedly.
   private var isExiting = false
@@ -95,7 +97,7 @@ package struct Server: Sendable {
   var damagedFileCount = 0
   var repairedFileCount = 0
   var timers: ServerTimers
-  var membershipReporter: MembershipReporter
+  var membershipReporter = MembershipReporter()
   var metrics: ServerMetrics
 
   /// Creates a server for a replica that was recovered from disk.
@@ -107,7 +109,6 @@ package struct Server: Sendable {
   ) {
     self.settings = settings
     self.replica = replica
-    membershipReporter = MembershipReporter(isMember: replica.consensus.isMember)
     context = CodecContext(now: now, clusterTime: .zero, random: random)
     context.node.node = settings.id
     context.node.cluster = settings.cluster

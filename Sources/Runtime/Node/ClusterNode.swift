@@ -1,6 +1,7 @@
 import RoostBase
 public import RoostClient
 public import RoostValues
+import RoostWire
 import Synchronization
 
 /// A cluster member that runs inside the current process.
@@ -18,6 +19,7 @@ public final class ClusterNode: Sendable {
   private struct WeakClient { weak var client: ClusterClient? }
 
   private let engine: NodeEngine
+  private let monitor = Mutex<Task<Void, any Error>?>(nil)
   private let state = Mutex((clients: [WeakClient](), isStopping: false))
   /// The address the node listens on, including the assigned port if port 0 was requested.
   public let address: String
@@ -37,13 +39,37 @@ public final class ClusterNode: Sendable {
       try Task.checkCancellation()
       throw error
     }
+    if !configuration.isStandalone { startMonitor() }
   }
 
-  deinit { engine.abandon() }
+  deinit {
+    monitor.withLock { $0 }?.cancel()
+    engine.abandon()
+  }
+
+  /// Whether the node can serve its clients, for the application's own readiness check.
+  ///
+  /// Reading this never waits for the node. ``events`` reports each change.
+  public var readiness: NodeReadiness { engine.events.readiness }
+
+  /// Watches for a blocked thread and for the node's removal, until the node exits.
+  private func startMonitor() {
+    let task = Task { [weak self, events, reporter = engine.readinessReporter] in
+      async let _ = reporter.watchForBlockedThread()
+      for await case .readiness(.removed) in events {
+        // Let the replies in flight arrive, so that fewer outcomes are unknown.
+        try await Task.sleep(for: ServiceState.removalTimeout)
+        let clients = self?.state.withLock { $0.clients.compactMap(\.client) }
+        for client in clients ?? [] { await client.closeAfterRemoval() }
+      }
+    }
+    monitor.withLock { $0 = task }
+  }
 
   /// Waits until the node exits, and closes its clients.
   ///
-  /// Cancelling the calling task stops the node.
+  /// Cancelling the calling task stops the node. Otherwise, it exits only after ``stop()`` or a
+  /// failure. It keeps running if it is removed, is cut off, or has a full or hung disk.
   ///
   /// This method follows the conventions of a ServiceLifecycle service. Calling it is optional: the
   /// node runs as soon as it is initialized.
@@ -66,7 +92,8 @@ public final class ClusterNode: Sendable {
   ///
   /// The node first closes the clients that ``client(_:)`` created, which waits for the closures
   /// under their locks. It then transfers leadership, flushes pending responses, closes all
-  /// connections, and stops its thread. It remains a member of the cluster.
+  /// connections, and stops its thread. It remains a member of the cluster. If the disk hangs, this
+  /// method waits for it.
   ///
   /// It is safe to call this method more than once. If one of those closures calls it, it returns
   /// at once and the node stops in the background.
@@ -80,6 +107,7 @@ public final class ClusterNode: Sendable {
     }
     let closings = clients.map { $0.beginClosing() }
     let task = Task(executorPreference: clients.first?.supervisor) {
+      self.engine.readinessReporter.report(.stopped)
       for closing in closings { await closing.value }
       await self.engine.stop()
     }
@@ -100,10 +128,13 @@ public final class ClusterNode: Sendable {
   /// The node forwards writes to the leader and serves reads from local state after obtaining a
   /// read index. The client retains the node, and stopping the node closes the client.
   ///
+  /// The client never fails over to another member. While the node isn't ready, its calls time out
+  /// and it loses its locks. If the node learns that it was removed, the client closes.
+  ///
   /// - Parameter configuration: The client's configuration. Its endpoints are ignored.
   /// - Returns: A new client.
   /// - Throws: `RoostError` if the client can't be created. The code is `closed` if the node has
-  ///   begun to stop.
+  ///   begun to stop or was removed.
   public func client(
     _ configuration: ClientConfiguration = ClientConfiguration()
   ) throws -> ClusterClient {
@@ -114,6 +145,7 @@ public final class ClusterNode: Sendable {
       guard !state.isStopping else {
         throw RoostError(.closed, "the node has stopped or is stopping")
       }
+      guard readiness != .removed else { throw RoostError(.closed, "\(LockLoss.nodeRemoved)") }
       let nodes = engine.inProcessClients
       let client = try ClusterClient(configuration, inProcessNodes: nodes, retaining: self)
       state.clients = state.clients.filter { $0.client != nil } + [WeakClient(client: client)]
@@ -121,7 +153,7 @@ public final class ClusterNode: Sendable {
     }
   }
 
-  /// A stream of this node's events, starting with the current membership and leadership state.
+  /// A stream of this node's events, starting with its membership, leadership, and readiness.
   ///
   /// The stream's buffer is unbounded, so events are never dropped. It finishes when the node
   /// stops.

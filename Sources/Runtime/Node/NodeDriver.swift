@@ -170,6 +170,8 @@ final class NodeDriver {
 
   var metrics: [NodeMetric] { NodeMetric.all(in: server.status()) }
 
+  var readiness: NodeReadiness { NodeReadiness(server.readiness) }
+
   var monitor: MachineMonitor? { application.monitor }
 
   func saveSnapshot() -> ApplicationBridge.SnapshotResult {

@@ -15,12 +15,14 @@ actor NodeEngine: LoopDriver {
   private var driver: NodeDriver?
   nonisolated let inProcessClients: InProcessClients
   nonisolated let events = NodeEventBroadcaster()
+  nonisolated let readinessReporter: ReadinessReporter
   private var exitWaiters: [CheckedContinuation<Void, Never>] = []
   /// The fatal error that stopped the node, if any.
   private var failure: NodeError?
 
   init(_ configuration: NodeConfiguration) throws(NodeError) {
     self.configuration = configuration
+    readinessReporter = ReadinessReporter(events)
     do throws(SystemError) {
       loop = try EventLoop(spinLimit: configuration.limits.busyPollDuration)
       inProcessClients = InProcessClients(loop)
@@ -103,7 +105,11 @@ actor NodeEngine: LoopDriver {
   private func runTurn(_ ready: [Readiness]) -> UInt64? {
     // The thread starts before `open()` creates the driver.
     guard driver != nil else { return .max }
-    if let deadline = driver?.turn(ready: ready) { return deadline }
+    if let driver, let deadline = driver.turn(ready: ready) {
+      readinessReporter.report(driver.readiness)
+      return deadline
+    }
+    readinessReporter.report(.stopped)
     failure = driver?.failure
     // Close the sockets, journal, and audit log and unlock the directory before resuming any
     // waiter.

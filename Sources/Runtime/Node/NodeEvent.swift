@@ -19,6 +19,8 @@ public enum NodeEvent: Sendable, Hashable {
   case halted(entry: UInt64)
   /// The node is applying the log again after a halt.
   case resumed
+  /// The value of ``ClusterNode/readiness`` has changed.
+  case readiness(NodeReadiness)
 }
 
 extension NodeEvent {
@@ -49,12 +51,17 @@ final class NodeEventBroadcaster: Sendable {
     var leadership: NodeEvent?
     var members: NodeEvent?
     var halt: NodeEvent?
+    var readiness = NodeReadiness.noLeader
     var isFinished = false
   }
 
   private let state = Mutex(State())
 
-  /// Delivers an event, and must be called on the event loop thread to keep events in order.
+  var readiness: NodeReadiness { state.withLock { $0.readiness } }
+
+  /// Delivers an event.
+  ///
+  /// Events of one kind must not be sent concurrently, or they could arrive out of order.
   func send(_ event: NodeEvent) {
     let listeners = state.withLock { state -> [Listener] in
       if case .leadership = event {
@@ -62,6 +69,7 @@ final class NodeEventBroadcaster: Sendable {
         guard event != state.leadership else { return [] }
         state.leadership = event
       }
+      if case .readiness(let readiness) = event { state.readiness = readiness }
       if case .members = event { state.members = event }
       if case .halted = event { state.halt = event }
       if event == .resumed { state.halt = nil }
@@ -83,7 +91,9 @@ final class NodeEventBroadcaster: Sendable {
       finish: { continuation.finish() }
     )
     let listenerID = state.withLock { state -> Int? in
-      for case let event? in [state.members, state.leadership, state.halt] {
+      for case let event? in [
+        state.members, state.leadership, state.halt, .readiness(state.readiness),
+      ] {
         listener.send(event)
       }
       guard !state.isFinished else { return nil }

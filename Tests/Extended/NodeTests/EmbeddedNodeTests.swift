@@ -135,7 +135,8 @@ import Testing
   // Invariants: K18.
   @Test func eventStreamReplaysCurrentStateToNewSubscribers() async throws {
     try await withSingleNode { node in
-      var iterator = node.events.makeAsyncIterator()
+      var iterator = node.events.filter { if case .readiness = $0 { false } else { true } }
+        .makeAsyncIterator()
       // A new leader may report its membership after its leadership, so accept either order.
       let events = [await iterator.next(), await iterator.next()]
       #expect(events.contains(.members([1])), "\(events)")

@@ -195,6 +195,56 @@ import Testing
     #expect(seen.last?.isLeader == false && Set(seen).count > 1)
   }
 
+  @Test(.slow, arguments: [0, 1]) func removalEndsCallsOfInProcessClients(index: Int) async throws {
+    let nodes = [try await start(Counter.self), try await start(Counter.self, id: 2)]
+    let clients = try nodes.map { try $0.client(.patient()) }
+    let cluster = clients[index]
+    let other = clients[1 - index]
+    try await eventually { nodes[1].readiness == .notMember }
+    let earlyWrite = Task { try await clients[1].put("early", 1) }
+    try await clients[0].admin.addMember(at: nodes[1].address)
+    _ = try await earlyWrite.value
+    _ = try await other.acquire("taken")
+    let grant = try await cluster.acquire("held")
+    let watch = try await cluster.watch(as: Int.self)
+    let mirror = try await cluster.mirror(as: Int.self)
+    var calls = [
+      Task { _ = try await cluster.acquire("taken") }, Task { for try await _ in watch {} },
+      Task { try await mirror.wait { _ in false } },
+    ]
+    async let loss = cluster.loss(of: grant)
+
+    try await eventually { (try? await other.admin.removeMember(index == 0 ? 1 : 2)) != nil }
+    try await eventually { nodes[index].readiness == .removed }
+    calls += [Task { try await cluster.put("late", 1) }, Task { _ = try nodes[index].client() }]
+    for call in calls {
+      let error = await #expect(throws: RoostError.self) { try await call.value }
+      #expect(error?.code == .closed)
+      #expect(error?.description == "this node was removed from the cluster")
+    }
+    #expect(await loss == .nodeRemoved)
+    let metric = await nodes[index].metrics().first {
+      $0.name == "roost_readiness" && $0.value == 1
+    }
+    #expect(metric?.labels == ["state": "removed"])
+    for node in nodes { await node.stop() }
+  }
+
+  @Test(.slow) func readinessReportsBlockedThread() async throws {
+    let node = try await start(Counter.self)
+    try await eventually { node.readiness == .ready }
+    let events = node.events
+    let deadline = ContinuousClock.now + patience
+    await node.withLocalState(of: Counter.self) { _ in
+      while node.readiness != .stuck, .now < deadline { Thread.sleep(forTimeInterval: 0.01) }
+    }
+    try await eventually { node.readiness == .ready }
+    await node.stop()
+    var seen: [NodeReadiness] = []
+    for await case .readiness(let readiness) in events { seen.append(readiness) }
+    #expect(seen.contains(.stuck) && seen.last == .stopped, "\(seen)")
+  }
+
   // Invariants: M6.
   @Test func detectsStatesThatDifferDespiteEqualResponses() async throws {
     let nodes = [try await start(Toolbox.self), try await start(Toolbox.self, id: 2)]

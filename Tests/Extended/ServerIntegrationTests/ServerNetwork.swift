@@ -56,9 +56,12 @@ final class ServerNetwork {
   var frozen: Set<UInt64> = []
   /// The nodes whose storage requests don't start.
   var hungDisks: Set<UInt64> = []
+  /// The number of bytes that a host with a slow link reads from a peer in one turn.
+  var slowLinks: [UInt64: Int] = [:]
   var turnInterval = Duration.milliseconds(10)
   private let peers: [ServerSettings.Peer]
   private let usesTLS: Bool
+  private let raft: RaftConfiguration
   private var now = Instant(nanoseconds: 1_000_000_000)
   private var random = SplitMix64(seed: 1)
 
@@ -66,10 +69,12 @@ final class ServerNetwork {
   init(
     count: UInt64 = 3,
     usesTLS: Bool = false,
+    raft: RaftConfiguration = RaftConfiguration(),
     configure: (inout ServerSettings) -> Void = { _ in }
   ) throws {
     peers = (1...count).map { ServerSettings.Peer(id: NodeID($0), address: "m\($0)") }
     self.usesTLS = usesTLS
+    self.raft = raft
     for id in 1...count { try start(id, configure: configure) }
     try run(for: .milliseconds(200))
   }
@@ -103,7 +108,7 @@ final class ServerNetwork {
     )
     var replica = Replica(
       id: settings.id,
-      settings: RaftConfiguration(),
+      settings: raft,
       initialState: InitialState(recovered),
       state: state,
       random: SplitMix64(seed: random.next()),
@@ -256,7 +261,10 @@ final class ServerNetwork {
 
   private func perform(_ step: Step, on host: Host) throws {
     switch step {
-    case .receive(let id, let byteLimit):
+    case .receive(let id, var byteLimit):
+      if host.remotes[id] != nil, let limit = slowLinks[host.server.settings.id.rawValue] {
+        byteLimit = min(byteLimit, limit)
+      }
       guard let unread = host.unread.removeValue(forKey: id) else { return }
       if unread.count > byteLimit { host.unread[id] = Array(unread[byteLimit...]) }
       let bytes = unread.prefix(byteLimit)

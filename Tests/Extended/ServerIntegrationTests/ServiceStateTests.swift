@@ -18,6 +18,10 @@ import Testing
     case healthy, cutOff, leaderCutOff, halted, stuck, diverged, removed, empty
   }
 
+  private static let readiness: [ReadinessCode] = [
+    .ready, .noLeader, .noLeader, .halted, .stuck, .diverged, .removed, .notMember,
+  ]
+
   /// The outcome of a new call within a second, with a column for each condition.
   ///
   /// A call gets its result (`ok`) or an `error`, still `waits`, or has its connection `closed`.
@@ -109,6 +113,49 @@ import Testing
     try cause(.stuck, on: 2)
     try network.run(for: .seconds(13))
     #expect(!network[2].server.hasConnection(id))
+    #expect(network[2].server.replica.readiness == .diskFull)
+  }
+
+  @Test func laggingFollowerRefusesOnlyWritesFromItsOwnProcess() throws {
+    network.slowLinks[2] = 24
+    try network.run(for: .seconds(10))
+    try #require(network[2].server.replica.readiness == .lagging)
+    let calls = try [
+      ("native renewal", ConnectionSource.thisProcess), ("native release", .thisProcess),
+      ("native renewal", .loopback),
+    ].map { ($0, try connect($0, to: 2, from: $1)) }
+    try network.run(for: .milliseconds(100))
+    network.slowLinks = [:]
+    try network.run(for: .seconds(1))
+    #expect(try calls.map { try outcome(of: $0, $1, on: 2) } == ["error", "ok", "ok"])
+    #expect(network[2].server.replica.readiness == .ready)
+  }
+
+  @Test func joiningNodeIsNotRemovedByReplayingItsOldRemoval() throws {
+    // The node receives one entry per turn.
+    var raft = RaftConfiguration()
+    raft.messageByteLimit = 1
+    raft.inFlightMessageLimit = 1
+    let network = try ServerNetwork(count: 2, raft: raft)
+    try network.createCluster()
+    try network.start(3)
+    let address = Array(network[3].address.utf8)
+    let incarnation = network[3].consensus.incarnation.rawValue
+    let addition = MemberUpdate(NodeID(3), .learner, incarnation: incarnation, address: address)
+    network.frozen = [3]
+    for update in [addition, MemberUpdate(NodeID(3), .removed), addition] {
+      try network.change(update)
+    }
+    network.frozen = []
+    var didReplayRemoval = false
+    try network.run(for: .seconds(3)) { host in
+      #expect(!host.server.replica.wasRemoved)
+      if host.server.replica.isNonMember, host.consensus.membership.version > 2 {
+        didReplayRemoval = true
+      }
+    }
+    #expect(didReplayRemoval)
+    #expect(network[3].server.replica.readiness == .ready)
   }
 
   @Test func waitersThatWakeWhileNodeCatchesUpSucceed() throws {
@@ -147,6 +194,7 @@ import Testing
   private func checkCalls(for condition: Condition, on node: UInt64) throws {
     let calls = try open(Self.calls, for: condition, on: node)
     try network.run(for: .seconds(1))
+    #expect(network[node].server.replica.readiness == Self.readiness[condition.rawValue])
     for (name, id, expected) in calls {
       #expect(try outcome(of: name, id, on: node) == expected, "\(name) while \(condition)")
     }
@@ -193,8 +241,12 @@ import Testing
     }
   }
 
-  private func connect(_ name: String, to node: UInt64) throws -> ConnectionID {
-    let accepted = network[node].server.didAccept(from: .loopback)
+  private func connect(
+    _ name: String,
+    to node: UInt64,
+    from source: ConnectionSource = .loopback
+  ) throws -> ConnectionID {
+    let accepted = network[node].server.didAccept(from: source)
     let id = try #require(accepted)
     network.write(request(name), to: node, over: id)
     return id

@@ -33,6 +33,20 @@ import Testing
     }
   }
 
+  @Test func closeEndsWaitForRateLimiter() async throws {
+    try await withFastCluster { test in
+      let client = try test.client()
+      let bucket = TokenBucket("b", capacity: 1, interval: .seconds(60), in: client)
+      try await bucket.wait()
+      let waiter = Task { try await bucket.wait() }
+      try await test.sleep(1)
+      let start = test.clock.now
+      await client.close()
+      #expect(await waiter.failureCode == .closed)
+      #expect(start.duration(to: test.clock.now) < .seconds(2))
+    }
+  }
+
   @Test func closureCanCloseItsOwnClient() async throws {
     try await withFastCluster { test in
       let client = try test.client()

@@ -14,7 +14,17 @@ tests:
       - { series: 'roost_member_available{job="roost",instance="a",member="3"}', values: "1x5 0x35" }
       - series: 'roost_member_awaiting_replacement{job="roost",instance="a",member="3"}'
         values: "0x5 1x35"
+      - { series: 'roost_readiness{job="roost",instance="a",state="ready"}', values: "1x5 0x2 1x32" }
+      - { series: 'roost_readiness{job="roost",instance="b",state="ready"}', values: "1x5 0x35" }
     alert_rule_test:
+      - { eval_time: 4m, alertname: RoostNodeNotReady, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: RoostNodeNotReady
+        exp_alerts:
+          - exp_labels: { severity: warning, job: roost, instance: b, state: ready }
+            exp_annotations:
+              summary: "b can't serve its clients"
+              action: "Query roost_readiness == 1 for the reason, and run kvctl doctor"
       - { eval_time: 2m, alertname: RoostMemberAwaitingReplacement, exp_alerts: [] }
       - eval_time: 5m
         alertname: RoostMemberAwaitingReplacement

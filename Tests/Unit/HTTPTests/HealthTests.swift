@@ -66,7 +66,7 @@ import Testing
     var server = CodecTestServer()
     server.cluster = ClusterStatus(responder: NodeID(2), nodes: [ClusterStatus.example.nodes[1]])
     let text = server.sendRequest("GET /metrics").body
-    #expect(text.split(separator: "\n").count { $0.hasPrefix("# TYPE") } == 50)
+    #expect(text.split(separator: "\n").count { $0.hasPrefix("# TYPE") } == 51)
     #expect(text.contains("\nroost_fsync_duration_seconds_bucket{le=\"0.00025\"} 25\n"))
     #expect(text.contains("\nroost_fsync_duration_seconds_bucket{le=\"+Inf\"} 50\n"))
     #expect(text.contains("\nroost_fsync_duration_seconds_sum 0.01275\n"))

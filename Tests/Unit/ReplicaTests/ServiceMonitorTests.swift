@@ -19,7 +19,7 @@ import Testing
   func derivesStateFromHistory(history: String, expected: String) throws {
     var now = Instant.ms(0)
     var applied = LogIndex.zero
-    var monitor = ServiceMonitor(heartbeatInterval: .milliseconds(50), now: now)
+    var monitor = ServiceMonitor(heartbeatInterval: .milliseconds(50), isMember: true, now: now)
     for words in history.split(separator: ",").map({ $0.split(separator: " ") }) {
       for _ in 0..<(try #require(Int(words[1]))) {
         now = now.advanced(by: .milliseconds(100))

@@ -6,10 +6,10 @@ import Testing
 @Suite struct MembershipReporterTests {
   @Test(arguments: [false, true])
   func logsNonMembershipOnceAndWarnsOnlyIfNodeWasRemoved(wasMember: Bool) {
-    var reporter = MembershipReporter(isMember: wasMember)
+    var reporter = MembershipReporter()
     let membership = Membership(bootstrap: [Member(NodeID(2), contact: [])])
-    let line = reporter.report(membership, isNonMember: true)
+    let line = reporter.report(membership, isNonMember: true, wasRemoved: wasMember)
     #expect(line?.severity == (wasMember ? .warning : .info))
-    #expect(reporter.report(membership, isNonMember: true) == nil)
+    #expect(reporter.report(membership, isNonMember: true, wasRemoved: wasMember) == nil)
   }
 }

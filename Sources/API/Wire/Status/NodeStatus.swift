@@ -160,6 +160,8 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case quotaReserveBytes = 113
   /// The number of times that clients were disconnected to free memory that had no charge.
   case unaccountedMemoryEvictions = 114
+  /// The node's ``ReadinessCode``.
+  case readiness = 115
 
   package static let failures: [StatusField] = [
     .failedNoQuorum, .failedLeadershipLost, .failedBusy, .failedNoSpace, .failedDenied,

@@ -15,10 +15,12 @@ package enum ServiceState: Equatable, Sendable {
   /// For a stuck node, `since` is the time of its last progress.
   case unavailable(ErrorCode, since: Instant, isDiskFull: Bool)
 
+  /// The lag beyond which a serving node's clients would be better off on another node.
+  package static var maxLagNanoseconds: UInt64 { 3_000_000_000 }
   /// The time for which a stream waits for its node to serve again.
   private static let streamTimeout = Duration.seconds(10)
   /// The time for which the calls on a removed node may finish.
-  private static let removalTimeout = Duration.seconds(1)
+  package static let removalTimeout = Duration.seconds(1)
   private static let minRetryTimeout = Duration.milliseconds(100)
 
   /// Returns the time at which the node ends the streams that must leave it in this state.

@@ -40,7 +40,7 @@ extension Admin {
       do { return try await state(ofNodeAt: address, failsFast: true) } catch let error
         as RoostError
       {
-        guard !cluster.didClose.hasHappened else { throw RoostError.closed }
+        guard !cluster.didClose.hasHappened else { throw cluster.closedError() }
         try await clock.sleep(until: min(clock.now.advanced(by: .milliseconds(100)), deadline))
         guard clock.now < deadline else { throw RoostError(.unreachable, error.summary) }
       }

@@ -123,7 +123,7 @@ extension ClusterClient {
     let timeout = clock.now.duration(to: callDeadline)
     let completion = await engine.call(.backup(endpoint: endpoint, request), within: timeout)
     switch completion.result {
-    case .failed(let failure): throw RoostError.error(for: failure)
+    case .failed(let failure): throw RoostError.error(for: failure, of: self)
     case .replied(let bytes):
       guard let reply = try? BackupReply(decodingAll: bytes) else {
         throw RoostError.unexpectedReply

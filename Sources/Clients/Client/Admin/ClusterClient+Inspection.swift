@@ -40,7 +40,7 @@ extension ClusterClient {
   package func send(_ request: InitRequest, at endpoint: Int) async throws -> InitReply {
     let call = CallKind.initialize(endpoint: endpoint, request)
     switch await engine.call(call, within: configuration.timeout).result {
-    case .failed(let failure): throw RoostError.error(for: failure)
+    case .failed(let failure): throw RoostError.error(for: failure, of: self)
     case .replied(let bytes):
       if let reply = try? InitReply(decodingAll: bytes) { return reply }
       throw (try? Failure(decodingAll: bytes)).map { RoostError($0) } ?? .unexpectedReply

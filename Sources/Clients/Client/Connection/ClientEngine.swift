@@ -191,6 +191,12 @@ actor ClientEngine: LoopDriver {
     close()
   }
 
+  /// Reports the locks as lost because they can't be renewed, and then closes the client.
+  func closeAfterRemoval() {
+    machine.dropAllGrants(.nodeRemoved, into: &effects)
+    close()
+  }
+
   // MARK: Notifications
 
   /// The current session ID, or `nil` if no session is open.

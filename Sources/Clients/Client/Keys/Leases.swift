@@ -81,7 +81,7 @@ public struct Leases: Sendable {
   public func keepAlive(_ lease: Lease) async throws {
     let didEnd = await cluster.engine.keepAlive(lease.id.rawValue, ttl: lease.lifetime)
     try Task.checkCancellation()
-    throw didEnd ? RoostError(Failure(.leaseNotFound)) : RoostError.closed
+    throw didEnd ? RoostError(Failure(.leaseNotFound)) : cluster.closedError()
   }
 
   /// Revokes a lease and deletes its keys in one revision.

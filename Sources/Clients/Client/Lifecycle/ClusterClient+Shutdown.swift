@@ -10,6 +10,7 @@ struct ShutdownState {
   var closures: [ObjectIdentifier: GuardedClosure] = [:]
   /// The number of calls and background tasks that still have to clean up.
   var cleanupCount = 0
+  var reason = "the client was closed"
 }
 
 extension ClusterClient {
@@ -66,6 +67,25 @@ extension ClusterClient {
     GuardedClosure.enclosing.contains { $0.clients.contains { $0 === self } }
   }
 
+  /// Returns the error of a call that ends because the client is closed.
+  package func closedError(mayHaveHappened: Bool = false) -> RoostError {
+    RoostError(.closed, shutdown.withLock { $0.reason }, mayHaveHappened: mayHaveHappened)
+  }
+
+  /// Waits before a retry, and throws as soon as the task is canceled or the client has closed.
+  package func sleepUnlessClosed(for duration: Duration) async throws {
+    await didClose.wait(until: clock.now.advanced(by: duration), on: clock)
+    try Task.checkCancellation()
+    if didClose.hasHappened { throw closedError() }
+  }
+
+  /// Closes the in-process client of a removed node, and leaves its session to expire.
+  package func closeAfterRemoval() async {
+    shutdown.withLock { $0.reason = LockLoss.nodeRemoved.description }
+    await engine.closeAfterRemoval()
+    _ = beginClosing()
+  }
+
   /// Stops the client without closing its session, as if its process had crashed.
   package func abort() async {
     await engine.abort()
@@ -81,7 +101,7 @@ extension ClusterClient {
       drainDeadline = max(drainDeadline, start.advanced(by: closure.drainTimeout))
       await closure.didReturn.wait(until: start.advanced(by: closure.drainTimeout), on: clock)
     }
-    let closures = cancelClosures()
+    let closures = cancelClosures(with: closedError(mayHaveHappened: true))
     let timeout = configuration.shutdownTimeout
     let deadline = clock.now.advanced(by: timeout)
     for closure in closures { await closure.didReturn.wait(until: deadline, on: clock) }
@@ -96,7 +116,7 @@ extension ClusterClient {
   }
 
   /// Cancels and returns the closures that can't continue without this client.
-  private func cancelClosures(with error: RoostError = .interruptedByClose) -> [GuardedClosure] {
+  private func cancelClosures(with error: RoostError) -> [GuardedClosure] {
     let closures = shutdown.withLock { state in
       state.isCancelling = true
       return state.closures.values
@@ -178,7 +198,8 @@ extension Keyspace {
     try Task.checkCancellation()
     let endpoints = await cluster.engine.endpointReports
     throw RoostError.error(
-      for: .init(reason: .timedOut, mayHaveExecuted: true, endpoints: endpoints)
+      for: .init(reason: .timedOut, mayHaveExecuted: true, endpoints: endpoints),
+      of: cluster
     )
   }
 }

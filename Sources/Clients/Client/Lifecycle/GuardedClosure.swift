@@ -80,7 +80,7 @@ package final class GuardedClosure: Sendable {
       didReturn.signal()
     }
     var result = Result<Value, any Error>.failure(CancellationError())
-    _ = interruptIfClosing(with: .closed)
+    if let client = clients.first { _ = interruptIfClosing(with: client.closedError()) }
     await runInTask(isolation: isolation) {
       guard !didInterrupt.hasHappened else { return }
       do { result = .success(try await body()) } catch { result = .failure(error) }

@@ -130,6 +130,8 @@ public enum LockLoss: Sendable, Hashable {
   case sessionEnded
   /// The client couldn't renew its session in time, or is no longer permitted to use the lock.
   case unproven
+  /// The node in the client's process was removed from the cluster.
+  case nodeRemoved
 }
 
 /// The error of an acquire that has left its queue without a lock, for a reason that is unknown.
@@ -381,6 +383,7 @@ extension LockLoss {
     case .forced: self = .forced
     case .sessionEnded: self = .sessionEnded
     case .unproven: self = .unproven
+    case .nodeRemoved: self = .nodeRemoved
     }
   }
 }

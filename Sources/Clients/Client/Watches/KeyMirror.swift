@@ -69,7 +69,7 @@ public final class KeyMirror<Value: Storable>: Sendable {
   public func wait(until predicate: (KeyMirror<Value>) throws -> Bool) async throws {
     for await _ in updates where try predicate(self) { return }
     try Task.checkCancellation()
-    throw RoostError.closed
+    throw core.cluster.closedError()
   }
 
   /// Waits until the mirror reflects a write.
@@ -95,7 +95,7 @@ final class MirrorCore<Value: Storable>: Sendable {
   }
 
   let state = Mutex(State())
-  private let cluster: ClusterClient
+  let cluster: ClusterClient
   private let prefix: Key
   private let keys: Keys
 

@@ -144,7 +144,7 @@ final class WatchHandle: Sendable {
   func next() async throws -> ClientWatchUpdate {
     guard let update = await cluster.engine.nextUpdate(of: id) else {
       try Task.checkCancellation()
-      throw RoostError.closed
+      throw cluster.closedError()
     }
     switch update {
     case .started, .changes, .interruption: return update
@@ -196,7 +196,7 @@ extension Keyspace {
 extension ClusterClient {
   func watch(_ request: WatchRequest) async throws -> WatchHandle {
     guard let id = await engine.watch(request) else {
-      throw RoostError.closed
+      throw closedError()
     }
     return WatchHandle(id, self)
   }

@@ -3,23 +3,19 @@ import RoostRaft
 
 /// Produces one log line per committed membership version.
 struct MembershipReporter: Sendable {
-  private var hasBeenMember: Bool
   private var reportedVersion: UInt64 = 0
 
-  init(isMember: Bool) { hasBeenMember = isMember }
-
   /// Returns the line to log, or `nil` if this version was already reported.
-  mutating func report(_ membership: Membership, isNonMember: Bool) -> LogLine? {
+  mutating func report(_ membership: Membership, isNonMember: Bool, wasRemoved: Bool) -> LogLine? {
     guard membership.version != reportedVersion else { return nil }
     reportedVersion = membership.version
     guard isNonMember else {
-      hasBeenMember = true
       let names = membership.members.map {
         "\($0.id)\($0.targetRole == .learner ? " (learner)" : "")"
       }
       return LogLine(severity: .info, text: "cluster members: \(names.joined(separator: ", "))")
     }
-    guard hasBeenMember else {
+    guard wasRemoved else {
       // A joining node replays memberships from before the entry that adds it.
       return LogLine(
         severity: .info,

@@ -158,7 +158,11 @@ extension Server {
     // A peer that has missed this change may reject the leader because of it.
     if settings.encryption != .off { broadcastBootstrapNotice() }
     guard membership.phase == .settled,
-      let line = membershipReporter.report(membership, isNonMember: replica.isNonMember)
+      let line = membershipReporter.report(
+        membership,
+        isNonMember: replica.isNonMember,
+        wasRemoved: replica.wasRemoved
+      )
     else { return }
     steps.append(.notify(.members(membership.members.map(\.id))))
     if membership.version > 1 { recordEvent(.membershipChanged, number: membership.version) }

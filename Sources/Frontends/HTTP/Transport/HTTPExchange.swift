@@ -76,9 +76,6 @@ package struct HTTPTurn: Sendable {
     case complete
   }
 
-  /// The lag beyond which a node is stale, which is the same as for native clients.
-  private static let maxLag = Duration.seconds(3)
-
   package var context: CodecContext
   package var output = CodecOutput()
   package var outbox = Outbox()
@@ -146,7 +143,7 @@ package struct HTTPTurn: Sendable {
   }
 
   /// Whether the node is so far behind that its clients should look for a better one.
-  var isNodeStale: Bool { context.node.lagNanoseconds > Self.maxLag.wholeNanoseconds }
+  var isNodeStale: Bool { context.node.lagNanoseconds > ServiceState.maxLagNanoseconds }
 
   package mutating func respond(_ response: HTTPResponse) {
     precondition(responseState == .waiting, "response has already started")
