@@ -15,7 +15,10 @@ extension Replica {
 
   /// Adapts the election timeout to the time that a quorum needs to reply.
   package mutating func didMeasure(roundTrip: Duration) {
+    let timeout = consensus.settings.electionTimeout
     consensus.didMeasure(roundTrip: roundTrip)
+    // The timeout also decides which members count as alive.
+    if consensus.settings.electionTimeout != timeout { scheduleMaintenance() }
   }
 
   /// Handles the arrival of more bytes of an incomplete Raft message.

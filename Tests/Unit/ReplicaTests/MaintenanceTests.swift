@@ -18,6 +18,18 @@ import Testing
     #expect(cluster.replicas[leader].disk.now == updatedAt)
   }
 
+  @Test mutating func longerElectionTimeoutSchedulesMaintenance() throws {
+    let leader = try cluster.elect()
+    cluster.setDiskSpace(.low, at: (leader + 1) % 3)
+    cluster.isolated = [(leader + 2) % 3]
+    cluster.run(for: .seconds(1))
+    try #require(cluster.replicas[leader].clusterDisk.quorumLevel == .low)
+    // The isolated member now counts as alive again.
+    cluster.replicas[leader].didMeasure(roundTrip: .milliseconds(200))
+    cluster.runTurn(leader)
+    #expect(cluster.replicas[leader].clusterDisk.quorumLevel == .available)
+  }
+
   @Test mutating func leaderReactsToFullDisksWithoutWaitingForDeadline() throws {
     let leader = try cluster.elect()
     for index in 0..<3 where index != leader { cluster.setDiskSpace(.low, at: index) }
