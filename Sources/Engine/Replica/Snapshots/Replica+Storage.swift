@@ -22,11 +22,16 @@ package struct InitialData: Sendable {
   package init(_ state: ReplicatedState) { self.state = state }
 
   /// Returns the first snapshot of a cluster with the given members.
+  ///
+  /// Its time is ahead of the state's by a random part of a millisecond. Cluster time seeds the
+  /// session and lease IDs, and a request that has waited for the first election would otherwise
+  /// get the same time in every cluster from this data. A larger offset could exceed the duration
+  /// of a restore, and end its leases and lock delays early.
   package func snapshot(members: [Member], identity: ClusterIdentity) -> SnapshotToSave {
     let mark = SnapshotMetadata(
       index: position.index,
       term: position.term,
-      time: state.time,
+      time: ClusterTime(state.time.rawValue + identity.rawValue % 1_000_000),
       membership: Membership(bootstrap: members, identity: identity, after: formerMembership)
     )
     return SnapshotToSave(mark: mark, state: state)

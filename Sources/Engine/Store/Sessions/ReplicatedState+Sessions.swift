@@ -5,8 +5,8 @@ import RoostWire
 extension ReplicatedState {
   /// The seed for a new session or lease ID.
   ///
-  /// An entry's time counts nanoseconds since the leader's election, so it differs between clusters
-  /// that have the same history. It is also the same in a salvage that has lost earlier entries.
+  /// An entry's time counts nanoseconds from a random start, so it differs between clusters that
+  /// have the same history. It is also the same in a salvage that has lost earlier entries.
   var idSeed: UInt64 { applyInjectedBug(toIDSeed: time.rawValue) }
 
   /// Returns the session's slot, or `nil` if it is unknown, closed, or past its deadline.
