@@ -5,6 +5,7 @@ import PackageDescription
 // The examples use default Swift 6 settings, like a typical package that depends on Roost.
 let roost: [Target.Dependency] = [.product(name: "RoostRecipes", package: "roost")]
 let node: Target.Dependency = .product(name: "RoostNode", package: "roost")
+let http: Target.Dependency = .product(name: "RoostHTTP", package: "roost")
 
 let package = Package(
   name: "examples",
@@ -17,10 +18,7 @@ let package = Package(
     .executableTarget(name: "tour", dependencies: roost),
     .executableTarget(name: "holders", dependencies: roost),
     .executableTarget(name: "embedded", dependencies: [node]),
-    .executableTarget(name: "shop", dependencies: roost + [node]),
-    .executableTarget(
-      name: "ledger",
-      dependencies: roost + [node, .product(name: "RoostHTTP", package: "roost")]
-    ),
+    .executableTarget(name: "shop", dependencies: roost + [node, http]),
+    .executableTarget(name: "ledger", dependencies: roost + [node, http]),
   ]
 )

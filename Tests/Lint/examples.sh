@@ -16,6 +16,7 @@ cluster() { [[ $build = --build ]] || "$root/cluster.sh" "$@" --name examples --
 cleanup() {
   local code=$? pid
   for pid in "${pids[@]}"; do kill -9 "$pid" 2>/dev/null; done
+  [[ -z ${local_shop:-} ]] || kill "$local_shop"
   cluster clean >/dev/null 2>&1
   rm -rf -- "$ROOST_HOME"
   exit "$code"
@@ -98,21 +99,33 @@ grep -qF "$url_dependency" Docs/guides/EMBEDDING.md || fail "the embedding guide
 use_dependency "$url_dependency"
 swiftpm build -debug-info-format none --disable-index-store || fail "Docs/Examples does not build"
 ! grep -E 'Examples/.*warning:' "$ROOST_HOME/build.txt" || fail "Docs/Examples builds with warnings"
+swiftpm build -debug-info-format none --disable-index-store --product kvctl || fail "kvctl does not build"
 programs=$root/.build/examples/debug
 awk '/^<!-- Package.swift -->/ { state = 1 } /^```$/ { if (state == 2) exit } state == 2 { print }
   /^```swift$/ { if (state == 1) state = 2 }' Docs/guides/TUTORIAL.md >"$ROOST_HOME/Package.swift"
 swift package --package-path "$ROOST_HOME" dump-package >/dev/null || fail "the tutorial's manifest is invalid"
 (cd "$ROOST_HOME" && timeout 60 "$programs/embedded") || fail "the embedded example failed"
 
-# serve ID RELEASE MODE: starts a member of the shop.
+SHOP_BIN_DIR=$programs Docs/Examples/run-shop.sh 18411 >"$ROOST_HOME/local.txt" 2>&1 &
+local_shop=$!
+wait_for_line local "kvctl watch" 120
+grep -E '^  (\.|shop) ' "$ROOST_HOME/local.txt" | timeout 120 bash -e || fail "the commands of run-shop.sh failed"
+kill "$local_shop"
+wait "$local_shop" || fail "run-shop.sh did not stop cleanly"
+local_shop=''
+
+# serve ID RELEASE [OPTION...]: starts an instance of the shop, with more lines in its config file.
 serve() {
   : >"$ROOST_HOME/shop$1.txt"
-  run "shop$1" shop serve "$@"
+  printf '%s\n' "id = $1" "cluster = shop" "peers = $1=unix:shop$1.sock" "${@:3}" >"shop$1.conf"
+  run "shop$1" shop serve "$2" "shop$1.conf" "shop$1"
   shops[$1]=$pid
-  wait_for_line "shop$1" "member $1 started" 60
+  wait_for_line "shop$1" "readiness: " 60
 }
 
 shop() { timeout 120 "$programs/shop" "$@" >"$ROOST_HOME/client.txt" 2>&1; }
+
+admin() { "$programs/kvctl" "$@" --timeout 60s >"$ROOST_HOME/client.txt" 2>&1; }
 
 # Places orders and pays for two in three, until the file `stop` exists. Faults may fail some calls.
 place_orders() {
@@ -137,7 +150,7 @@ restart() {
   kill "${shops[$1]}"
   wait "${shops[$1]}" || fail "member $1 did not stop cleanly"
   grep -q "saved a snapshot" "shop$1.txt" || fail "member $1 saved no snapshot"
-  serve "$1" "$2" join
+  serve "$1" "$2"
   wait_for_payments
 }
 
@@ -146,7 +159,7 @@ audit() {
   shop audit || fail "the orders, keys, and shipments don't match"
   ! grep -vxFf client.txt "$1" || fail "these paid orders were not shipped"
   grep -q '^[1-9][0-9]* orders expired' client.txt || fail "no order expired"
-  echo "$(grep -c shipped client.txt) orders were shipped once, and $(tail -n 1 client.txt)"
+  echo "$(grep -c shipped client.txt) orders were shipped once, and $(grep expired client.txt)"
 }
 
 expect_error() {
@@ -155,12 +168,13 @@ expect_error() {
 
 cd "$ROOST_HOME" || exit 1
 shops=()
+export ROOST_ENDPOINTS=unix:shop1.sock,unix:shop2.sock,unix:shop3.sock
 serve 1 v1 bootstrap
 shop order 1 || fail "could not order"
 expect_error duplicate order 1
 for id in 2 3; do
-  serve "$id" v1 join
-  shop add "$id" || fail "could not add member $id"
+  serve "$id" v1
+  admin member add "unix:shop$id.sock" || fail "could not add member $id"
 done
 echo "the shop grew from one member to three"
 
@@ -169,27 +183,22 @@ place_orders &
 customer=$!
 pids+=("$customer")
 for _ in 1 2 3; do
-  run worker shop work
-  worker=$pid
   wait_for_payments
-  leader=$(cat shop[123].txt | grep 'leads in term' | sort -nk 6 | tail -n 1 | cut -d ' ' -f 2)
+  leader=$(grep -o 'became leader in term [0-9]*' shop[123].txt | sort -nk 5 | tail -n 1 | cut -c 5)
   crash "${shops[leader]}"
   wait_for_payments
-  crash "$worker"
-  serve "$leader" v1 join
+  serve "$leader" v1
 done
-run worker shop work
-worker=$pid
-echo "the shop survived kill -9 of its leaders and workers"
+echo "the shop survived kill -9 of its leaders and their workers"
 
-shop hold || fail "could not hold the version"
+admin upgrade hold || fail "could not hold the version"
 for id in 1 2 3; do restart "$id" v2; done
 restart 1 v1
-shop finish || fail "could not release the hold"
+admin upgrade finish --yes || fail "could not release the hold"
 expect_error upgrade close
 restart 1 v2
 cp paid paid-before-backup
-shop backup shop.backup || fail "could not take a backup"
+admin backup create shop.backup || fail "could not take a backup"
 wait_for_payments
 touch stop
 wait "$customer"
@@ -198,18 +207,21 @@ for _ in {1..100}; do shop close && break; sleep 0.1; done
 echo "the shop changed its schema in a rolling upgrade, with a rollback"
 
 for id in 1 2 3; do crash "${shops[id]}"; done
-for id in 1 2 3; do serve "$id" v2 join; done
+for id in 1 2 3; do serve "$id" v2; done
 expect_error soldOut order 0
 audit paid
 echo "the shop survived kill -9 of every member"
 
-for id in 1 2 3; do crash "${shops[id]}"; done
+admin member remove 3 --yes || fail "could not remove a member"
+wait_for_line shop3 "stopping: this node was removed from the cluster" 60
+wait "${shops[3]}" || fail "the removed member did not stop cleanly"
+for id in 1 2; do crash "${shops[id]}"; done
 rm -rf shop1 shop2 shop3
-serve 1 v2 shop.backup
+serve 1 v2 bootstrap "restore = shop.backup"
 audit paid-before-backup
-crash "$worker"
 crash "${shops[1]}"
 echo "the shop was restored from a backup"
+unset ROOST_ENDPOINTS
 cd "$root" || exit 1
 [[ $build != --build ]] || exit 0
 
