@@ -7,6 +7,7 @@ shared root file system. Nothing is installed on the real machine or reachable f
 import contextlib
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -251,6 +252,11 @@ class Container:
             **options,
         )
 
+    def terminal(self, script):
+        """Runs a script in a terminal, because the guides show kvctl's output for terminals."""
+        command = shlex.quote(shlex.join(["bash", "-euo", "pipefail", "-c", script]))
+        return self.shell(f"TERM=dumb NO_COLOR=1 script -qec {command} /dev/null")
+
     def kill(self):
         """Kills all of the container's processes, like a power failure that spares the disk."""
         if self.is_running:
@@ -282,4 +288,4 @@ class Machine(Container):
         self.boot()
 
     def log(self):
-        return self.shell("journalctl --unit roost --unit cron --lines 40", check=False).stdout
+        return self.shell("journalctl -u roost -u shop -u cron --lines 40", check=False).stdout

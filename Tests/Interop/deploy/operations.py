@@ -11,7 +11,6 @@ import json
 import math
 import os
 import re
-import shlex
 import shutil
 import ssl
 import sys
@@ -314,13 +313,7 @@ class Walkthrough:
         self.follow([block.replacing("node2", " ".join(hosts))])
 
     def follow(self, blocks):
-        """Runs blocks in a terminal, because the guide shows kvctl's output for terminals."""
-
-        def run_in_terminal(script):
-            command = shlex.quote(shlex.join(["bash", "-euo", "pipefail", "-c", script]))
-            return self.admin.shell(f"TERM=dumb NO_COLOR=1 script -qec {command} /dev/null")
-
-        return run_blocks(blocks, run_in_terminal)
+        return run_blocks(blocks, self.admin.terminal)
 
     def output(self, script):
         return self.admin.shell(script).stdout
