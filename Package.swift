@@ -252,7 +252,7 @@ let package = Package(
     ),
     .executableTarget(
       name: "incidentapp",
-      dependencies: dependencies(["Node", "Recipes"]),
+      dependencies: dependencies(["Recipes"]),
       path: "Tests/Extended/IncidentApp",
       swiftSettings: settings
     ),

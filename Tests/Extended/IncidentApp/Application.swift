@@ -22,7 +22,7 @@ struct Application: Sendable {
 
   func run() async throws {
     switch role {
-    case "lock", "embedded": try await contendForLock()
+    case "lock": try await contendForLock()
     case "election": try await lead()
     case "queue": try await processJobs()
     case "mirror": try await followClock()

@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import re
-import shutil
 import signal
 import sys
 import time
@@ -14,8 +13,9 @@ from typing import NamedTuple
 
 import psycopg2
 
-from deployment import AFFECTED, EMBEDDED, PASSWORD, ROUTES, USER, VOTERS
+from deployment import AFFECTED, PASSWORD, ROUTES, USER, VOTERS
 from node_processes import BIN, ROOT
+from shop import follow_reports, place_orders
 from trial import CLOCK_KEY, POLL_SECONDS
 
 SWIFT_PROGRAM = os.getenv("ROOST_INCIDENT_APP") or ROOT / ".build/debug/incidentapp"
@@ -31,18 +31,6 @@ def swift(role):
 
 def python(*arguments):
     return lambda app: app.follow(*PYTHON, *arguments)
-
-
-def embedded(app):
-    """Joins as a learner, and uses a lock through the in-process client."""
-    nodes, files = app.nodes, app.nodes.host_files(EMBEDDED)
-    cluster = int(re.search(r"cluster-id = (\w+)", (files / "roost.conf").read_text())[1], 16)
-    shutil.rmtree(nodes.data(EMBEDDED), ignore_errors=True)
-    identity = EMBEDDED + 1, cluster, nodes.endpoint(EMBEDDED)
-    process = app.start(*SWIFT, "embedded", *identity, files, nodes.data(EMBEDDED))
-    nodes.add_members(EMBEDDED, flags=["--learner"])
-    for line in process.stdout:
-        app.record(line.strip())
 
 
 def check_registration(app, command):
@@ -227,8 +215,8 @@ class Client(NamedTuple):
     # A client that reconnects to a random member needs several copies for a failure to be likely.
     copies: int = 1
     phases: tuple[str, ...] = ("during", "after")
-    # The host, if the client doesn't share one with the others.
-    host: int | None = None
+    # The program that runs the members.
+    server: str = "kvd"
     # The key in ROUTES, if this is one of Roost's own network clients. Other clients get the list.
     route: str | None = None
 
@@ -243,7 +231,8 @@ CLIENTS = {
     **on_every_route("swift-queue", swift("queue")),
     **on_every_route("swift-mirror", swift("mirror")),
     **on_every_route("swift-writer", swift("writer")),
-    "embedded": Client(embedded, host=EMBEDDED),
+    "embedded-job": Client(follow_reports, server="shop"),
+    "embedded-workers": Client(place_orders, server="shop", copies=2),
     **on_every_route("kvctl-lock", kvctl_lock),
     **on_every_route("kvctl-put", kvctl_put),
     **on_every_route("kvctl-watch", kvctl_watch),

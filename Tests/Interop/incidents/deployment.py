@@ -20,16 +20,21 @@ from secure_cluster import SecureCluster
 from virtual_network import CLIENT, PORT, address
 
 # The hosts. The clients start on the member AFFECTED, and the harness uses the member HEALTHY.
-HOSTS = range(9)
-AFFECTED, HEALTHY, THIRD, SPARE, EMBEDDED = HOSTS[:5]
-NAME_SERVER, APPLICATIONS, NEW_APPLICATIONS, BALANCER = HOSTS[5:]
+HOSTS = range(8)
+AFFECTED, HEALTHY, THIRD, SPARE = HOSTS[:4]
+NAME_SERVER, APPLICATIONS, NEW_APPLICATIONS, BALANCER = HOSTS[4:]
 VOTERS = AFFECTED, HEALTHY, THIRD
 # The names in the operations guide.
 CLUSTER_NAME, BALANCER_NAME = "nodes.example.com", "roost.example.com"
 USER, PASSWORD = "app", "correct-horse"
-# etcd's timing, with which the leader stays where it was put on a busy machine.
-TIMING = ["--election-timeout", "1s", "--heartbeat-interval", "100ms"]
-FLAGS = [*TIMING, "--no-busy-poll", "--segment-size", "16MiB"]
+OPTIONS = {
+    # etcd's timing, with which the leader stays where it was put on a busy machine.
+    "election-timeout": "1s",
+    "heartbeat-interval": "100ms",
+    "no-busy-poll": None,
+    "segment-size": "16MiB",
+}
+FLAGS = [f"--{name}={value}" if value else f"--{name}" for name, value in OPTIONS.items()]
 
 
 def host_name(index):
@@ -55,8 +60,8 @@ def decode(text):
 class Store:
     """Keeps a connection to the healthy member, because a busy node delays new handshakes."""
 
-    def __init__(self, nodes, timeout=30):
-        self.connection = nodes.http_connection(HEALTHY, timeout)
+    def __init__(self, nodes, timeout, index=HEALTHY):
+        self.connection = nodes.http_connection(index, timeout)
         self.headers = {"Authorization": nodes.token} if nodes.token else {}
 
     def put(self, key, value):
@@ -68,12 +73,15 @@ class Store:
         return [decode(entry["key"]) for entry in reply.get("kvs", [])]
 
     def call(self, method, **fields):
+        return json.loads(self.send("POST", f"/v3/{method}", json.dumps(fields)))
+
+    def send(self, method, path, body=None):
         try:
-            self.connection.request("POST", f"/v3/{method}", json.dumps(fields), self.headers)
+            self.connection.request(method, path, body, self.headers)
             response = self.connection.getresponse()
             if response.status != 200:
-                raise http.client.HTTPException(f"{method} returned {response.status}")
-            return json.load(response)
+                raise http.client.HTTPException(f"{path} returned {response.status}")
+            return response.read().decode()
         except REQUEST_ERRORS:
             # The next call reconnects.
             self.connection.close()
@@ -91,19 +99,15 @@ class Deployment(SecureCluster):
         self.published = set(VOTERS)
         self.balancer, self.fault_file = None, None
         self.kvctl("setup", "--renew", "--san", f"{CLUSTER_NAME},{BALANCER_NAME}")
-        for index in SPARE, EMBEDDED:
-            self.hosts.append(index)
-            self.endpoints.append(self.endpoint(index))
-            self.data(index).parent.mkdir()
-            self.kvctl("setup", "--add", self.endpoint(index))
+        self.hosts.append(SPARE)
+        self.endpoints.append(self.endpoint(SPARE))
+        self.data(SPARE).parent.mkdir()
+        self.kvctl("setup", "--add", self.endpoint(SPARE))
         # `kvctl init` would make a member of every saved endpoint.
         self.kvctl("cluster", "remove", "roost")
         files = [f"--tls-{name}={path}" for name, path in self.tls._asdict().items()]
         self.kvctl("cluster", "add", "roost", ",".join(map(self.endpoint, VOTERS)), *files)
         self.start_name_server()
-        # Patroni tries every member, but the embedded node has no frontends.
-        for host in APPLICATIONS, NEW_APPLICATIONS:
-            self.network.run(host, f"ip route add unreachable {address(EMBEDDED)}")
         self.volume, image = self.data(AFFECTED).parent, self.home / "volume.img"
         run("truncate", "-s", "1G", image)
         run("mkfs.ext4", "-q", "-m", "0", image)
@@ -122,6 +126,9 @@ class Deployment(SecureCluster):
     def command(self, index):
         flags = ["--fault-file", self.fault_file] if self.fault_file and index == AFFECTED else []
         return [*super().command(index), *flags]
+
+    def store(self, timeout=30):
+        return Store(self, timeout)
 
     def start_name_server(self):
         settings = self.home / "resolv.conf"
@@ -220,7 +227,7 @@ class Deployment(SecureCluster):
         is_done, writer_count = threading.Event(), 4
 
         def write(due):
-            store = Store(self)
+            store = self.store()
             while not is_done.wait(due - time.monotonic()):
                 due = time.monotonic() + writer_count / per_second
                 with contextlib.suppress(*REQUEST_ERRORS):
@@ -264,6 +271,16 @@ class Deployment(SecureCluster):
         for index in VOTERS:
             wait_until(lambda: self.log_in(USER, index), "a login", ignoring=REQUEST_ERRORS)
 
+    def check_start(self, leader):
+        assert self.leader() == leader, "the leader changed before the incident"
+
+    def check_unavailable(self, index):
+        assert not self.serves(index), "the affected member still serves reads"
+
+    def check_end(self, trial):
+        self.check_running()
+        self.wait_for_balancer()
+
     def log_in(self, user, index=HEALTHY):
         return self.call(index, "auth/authenticate", name=user, password=PASSWORD)["token"]
 
@@ -277,9 +294,9 @@ class Deployment(SecureCluster):
         arguments += ("--endpoints", self.endpoint(HEALTHY), *files)
         return self.admin("member", *arguments)
 
-    def add_members(self, *indexes, flags=()):
+    def add_members(self, *indexes):
         self.wait_until_listening(*indexes)
-        self.change_members("add", *map(self.endpoint, indexes), *flags)
+        self.change_members("add", *map(self.endpoint, indexes))
 
     def replace(self, old, new):
         self.start(new)
@@ -297,9 +314,12 @@ class Deployment(SecureCluster):
     def restore(self):
         self.admin("init", "--restore", self.backup)
 
+    def force_new_cluster(self, index):
+        run(self.bin_dir / "kvd", "--force-new-cluster", "--data-dir", self.data(index), "--yes")
+
     def recover(self, survivor, others):
         self.stop(survivor)
-        run(self.bin_dir / "kvd", "--force-new-cluster", "--data-dir", self.data(survivor), "--yes")
+        self.force_new_cluster(survivor)
         for index in survivor, *others:
             self.start(index)
         wait_until(lambda: self.serves(survivor), "the survivor")

@@ -4,7 +4,6 @@ A function judges the phase "during" if the clients can reach a healthy majority
 caller judges the phase "after".
 """
 
-import contextlib
 import math
 import os
 import re
@@ -19,7 +18,6 @@ from deployment import (
     AFFECTED,
     APPLICATIONS,
     BALANCER,
-    EMBEDDED,
     HEALTHY,
     HOSTS,
     NAME_SERVER,
@@ -27,7 +25,6 @@ from deployment import (
     SPARE,
     THIRD,
     VOTERS,
-    Store,
     host_name,
     run,
 )
@@ -49,7 +46,7 @@ DETECTION_SECONDS = 75
 
 def judge_without_member(trial, nodes, min_seconds=0):
     trial.judge("during", min_seconds)
-    assert not nodes.serves(AFFECTED), "the affected member still serves reads"
+    nodes.check_unavailable(AFFECTED)
     assert nodes.serves(HEALTHY, timeout=30), "the majority isn't healthy"
 
 
@@ -74,7 +71,7 @@ def write_until(nodes, condition, description):
 
     def write():
         for _ in range(4):
-            Store(nodes).put("ballast", "x" * 1_000_000)
+            nodes.store().put("ballast", "x" * 1_000_000)
         return condition()
 
     wait_until(write, description, timeout=300, ignoring=REQUEST_ERRORS)
@@ -171,7 +168,7 @@ def restart_in_turn(trial, nodes):
 def replace_member(trial, nodes):
     nodes.replace(AFFECTED, SPARE)
     wait_until(lambda: nodes.serves(SPARE) and not nodes.serves(AFFECTED), "the replacement")
-    # The process keeps running, but will never be ready again.
+    # kvd keeps running, but will never be ready again.
     del nodes.processes[AFFECTED]
     nodes.publish([SPARE, HEALTHY, THIRD])
 
@@ -225,40 +222,30 @@ def renew_certificates(trial, nodes):
     restart_in_turn(trial, nodes)
 
 
-@contextlib.contextmanager
-def replacing_cluster(trial, nodes):
-    """Restarts the embedded node without its data, as both procedures require of every member."""
-    trial.may_restart_watches = True
-    names = trial.abandon(EMBEDDED)
-    nodes.kill_processes(EMBEDDED)
-    yield
-    nodes.wait_until_ready()
-    trial.start(names)
-
-
 def restore(trial, nodes):
     nodes.back_up()
     # The clients see terms and revisions that the backup doesn't have.
-    Store(nodes).put("app/after-backup", "lost")
+    nodes.store().put("app/after-backup", "lost")
     for index in (HEALTHY, AFFECTED) * 4:
         nodes.lead(index)
     time.sleep(5)
-    with replacing_cluster(trial, nodes):
-        for index in VOTERS:
-            nodes.wipe(index)
-        nodes.prepare_restore()
-        time.sleep(PAUSE_SECONDS)
-        nodes.restore()
-    assert "app/after-backup" not in Store(nodes).keys(), "the old data is still there"
+    trial.may_restart_watches = True
+    for index in VOTERS:
+        nodes.wipe(index)
+    nodes.prepare_restore()
+    time.sleep(PAUSE_SECONDS)
+    nodes.restore()
+    nodes.wait_until_ready()
+    assert "app/after-backup" not in nodes.store().keys(), "the old data is still there"
 
 
 def recover_quorum(trial, nodes):
-    with replacing_cluster(trial, nodes):
-        nodes.wipe(AFFECTED)
-        nodes.wipe(THIRD)
-        time.sleep(PAUSE_SECONDS)
-        assert not nodes.serves(HEALTHY), "the survivor still serves reads"
-        nodes.recover(HEALTHY, [AFFECTED, THIRD])
+    trial.may_restart_watches = True
+    nodes.wipe(AFFECTED)
+    nodes.wipe(THIRD)
+    time.sleep(PAUSE_SECONDS)
+    assert not nodes.serves(HEALTHY), "the survivor still serves reads"
+    nodes.recover(HEALTHY, [AFFECTED, THIRD])
 
 
 class Incident(NamedTuple):

@@ -2,10 +2,12 @@
 """Keeps real clients running through incidents, and checks that each of them recovers.
 
 Every incident has its own cluster and clients, in its own network, mount, and process namespaces.
+It runs once with kvd, and once with the nodes embedded in the shop example.
 Needs root, and the programs that `.ci/run incidents` installs.
 """
 
 import argparse
+import copy
 import fnmatch
 import json
 import os
@@ -27,9 +29,11 @@ from deployment import HOSTS, Deployment, run
 from incidents import INCIDENTS
 from node_processes import BIN, ROOT, spawn
 from progress import classify, test_decisions
+from shop import ShopDeployment
 from summary import update_page
 from trial import Trial, report
 
+DEPLOYMENTS = {"kvd": Deployment, "shop": ShopDeployment, **CONTROLS}
 CONTROL_FAILURES = Path(__file__).with_name("control-failures.txt")
 # Redis clients have no control. See "Clients of a slow member" in Docs/reference/FAILURES.md.
 LIMITATIONS = {
@@ -75,7 +79,7 @@ def run_isolated(options, shared):
     signal.alarm(INCIDENT_SECONDS)
     run("mount", "-t", "tmpfs", "incident", "/dev/shm")
     tempfile.tempdir = "/dev/shm"
-    with CONTROLS.get(options.control, Deployment)(logs) as nodes:
+    with DEPLOYMENTS[options.control or CLIENTS[options.clients[0]].server](logs) as nodes:
         clients = {name: CLIENTS[name] for name in options.clients}
         excused = {(phase, client) for phase, client, name in shared if name in options.incidents}
         trial = Trial(nodes, incident, clients, set() if options.control else excused)
@@ -84,8 +88,7 @@ def run_isolated(options, shared):
             incident.run(trial, nodes)
             nodes.wait_until_ready()
             trial.judge("after")
-            nodes.check_running()
-            nodes.wait_for_balancer()
+            nodes.check_end(trial)
             (logs / "results.json").write_text(json.dumps(trial.results, indent=2))
         finally:
             for host in HOSTS:
@@ -199,7 +202,12 @@ def main():
         return run_isolated(options, shared)
     test_decisions()
     report(f"logging to {options.logs}")
-    cells = evaluate(run_incidents(options), shared, options)
+    cells = {}
+    for server in dict.fromkeys(CLIENTS[name].server for name in options.clients):
+        part = copy.copy(options)
+        part.logs = options.logs / server
+        part.clients = [name for name in options.clients if CLIENTS[name].server == server]
+        cells |= evaluate(run_incidents(part), shared, part)
     print_table(cells, options)
     if unexpected := [f"{text} {' '.join(cell)}" for cell, text in cells.items() if text.isupper()]:
         sys.exit(f"\nunexpected results: {', '.join(unexpected)}")

@@ -9,7 +9,7 @@ import threading
 import time
 import traceback
 
-from deployment import AFFECTED, APPLICATIONS, BALANCER, HEALTHY, ROUTES, THIRD, Store
+from deployment import AFFECTED, APPLICATIONS, BALANCER, HEALTHY, ROUTES, THIRD
 from node_processes import REQUEST_ERRORS, spawn, wait_until
 from progress import MAX_PAUSE_SECONDS, RECOVERY_SECONDS, STEADY_SECONDS, Progress
 from virtual_network import PORT, address
@@ -35,7 +35,8 @@ class Application:
         self.route = trial.clients[client].route
         self.progress, self.is_running, self.process = Progress(), True, None
         self.log = open(self.nodes.logs / f"{name}.log", "a")
-        threading.Thread(target=self.run, daemon=True).start()
+        self.thread = threading.Thread(target=self.run, daemon=True)
+        self.thread.start()
 
     def run(self):
         try:
@@ -107,7 +108,7 @@ class Trial:
         self.may_restart_watches = True
 
     def observe(self):
-        store = Store(self.nodes, timeout=3)
+        store = self.nodes.store(timeout=3)
         while True:
             try:
                 store.put(CLOCK_KEY, f"clock {time.monotonic():.1f}")
@@ -120,7 +121,7 @@ class Trial:
         for client in clients:
             row = self.clients[client]
             for name in [client, *(f"{client}-{copy}" for copy in range(2, row.copies + 1))]:
-                self.applications[name] = Application(self, client, name, row.host or host)
+                self.applications[name] = Application(self, client, name, host)
             # Starting all at once would starve the members on a small machine.
             time.sleep(0.1 if row.route else 0.3)
 
@@ -165,7 +166,7 @@ class Trial:
             with self.reaching_only_affected_member():
                 wait_until(lambda: not self.strays(), "the clients to return")
             self.require_progress()
-        assert self.nodes.leader() == self.incident.leader, "the leader changed before the incident"
+        self.nodes.check_start(self.incident.leader)
         self.has_begun, self.may_restart_watches = True, False
         report(f"the incident begins, at a load average of {os.getloadavg()[0]:.1f}")
 
