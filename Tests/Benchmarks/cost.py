@@ -25,7 +25,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "Interop/support"))
 
-from cost_clients import EtcdClient, HTTPClient, NativeClient
+from cost_clients import EtcdClient, HTTPClient, NativeClient, RedisClient
 from node_processes import BIN, RoostCluster, wait_until
 
 BUDGET_FILE = Path(__file__).with_name("cost-budget.json")
@@ -43,6 +43,7 @@ WORKLOADS = {
     "http-get:1": (HTTPClient, HTTPClient.get, 1),
     "http-list:1": (HTTPClient, HTTPClient.list, 1),
     "claim:1": (NativeClient, NativeClient.claim, 1),
+    "redis-set:1": (RedisClient, RedisClient.set, 1),
 }
 KEY_COUNT = 2048
 JOBS_IN_PROGRESS = 1000
@@ -163,7 +164,8 @@ def measure(profile_directory):
     flags = ["--no-busy-poll", "--no-io-uring", "--segment-size", "16MiB"]
     with RoostCluster(2, flags, autostart=False) as nodes:
         lockstep = Lockstep(nodes)
-        clients = {kind: kind(Link(lockstep)) for kind in (NativeClient, EtcdClient, HTTPClient)}
+        kinds = NativeClient, EtcdClient, HTTPClient, RedisClient
+        clients = {kind: kind(Link(lockstep)) for kind in kinds}
         send_batches(clients[NativeClient], NativeClient.put, 64, KEY_COUNT // 64)
         lockstep.command(LEADER, INSTRUMENT)
         for name, (kind, operation, batch_size) in WORKLOADS.items():

@@ -137,6 +137,17 @@ class HTTPClient:
         assert self.call(b"GET /v1/keys?prefix=k&values&limit=100").count(VALUE) == 100
 
 
+class RedisClient:
+    def __init__(self, link):
+        self.link = link
+
+    def set(self, keys):
+        command = b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n"
+        self.link.send(b"".join(command % (len(key), key, len(VALUE), VALUE) for key in keys))
+        for _ in keys:
+            assert self.link.read(5) == b"+OK\r\n", "a command failed"
+
+
 class EtcdClient:
     """A gRPC connection to the KV service."""
 

@@ -3,6 +3,16 @@ package import RoostWire
 
 /// Read-only queries against the current state.
 extension ReplicatedState {
+  /// Returns whether a range has any live key, at a fraction of the cost of a query.
+  package func hasKey(in range: KeyRange) -> Bool {
+    var isFound = false
+    keyspace.tree.visit(from: range.start.span, to: range.end, liveOnly: true) { _ in
+      isFound = true
+      return false
+    }
+    return isFound
+  }
+
   /// Executes a query and appends its reply.
   ///
   /// - Parameters:

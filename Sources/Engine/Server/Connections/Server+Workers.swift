@@ -54,6 +54,7 @@ extension Server {
     mirroredRevision = replica.state.revision
     guard let prefix = settings.frontends.lazy.compactMap(\.mirroredPrefix).first else { return }
     var query = RangeQuery(KeyRange(prefix: prefix))
+    guard !context.mirroredKeys.isEmpty || replica.state.hasKey(in: query.range) else { return }
     query.keysOnly = true
     query.limit = Self.maxMirroredKeys
     query.byteLimit = Self.maxMirroredKeys << 10

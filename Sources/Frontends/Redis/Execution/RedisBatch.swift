@@ -44,8 +44,8 @@ struct RedisBatch: Sendable {
     case waitingForTurn
     /// This shared batch has ended without effect, because its first client may not list keys.
     case declined
-    case committing(Commit)
-    case completed(Outcome)
+    indirect case committing(Commit)
+    indirect case completed(Outcome)
   }
 
   /// The delay before rereading a key that has expired but hasn't been deleted yet.
@@ -167,14 +167,16 @@ struct RedisBatch: Sendable {
     attemptCount += 1
     let random = self.random ?? OpaqueRandom(&context.random)
     self.random = random
-    var turn = RedisTurn(
-      session: session,
-      transaction: TransactionBuffer(failure: failure, canDefer: canDefer),
-      random: random,
-      wallTime: context.wallTime
+    let sessionByteLimit = min(context.freeStateByteCount, .max / 2) + session.retainedByteCount
+    return BatchAttempt(
+      RedisTurn(
+        session: session,
+        transaction: TransactionBuffer(failure: failure, canDefer: canDefer),
+        random: random,
+        wallTime: context.wallTime,
+        sessionByteLimit: sessionByteLimit
+      )
     )
-    turn.sessionByteLimit = min(context.freeStateByteCount, .max / 2) + session.retainedByteCount
-    return BatchAttempt(turn)
   }
 
   private mutating func attempt(
@@ -276,62 +278,61 @@ struct RedisBatch: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    let turn = attempt.turn
-    let replies = attempt.replies
-    let transaction = attempt.turn.transaction
-    if transaction.needsDeferredValue { canDefer = false }
-    if transaction.meter.isExceeded {
+    if attempt.turn.transaction.needsDeferredValue { canDefer = false }
+    if attempt.turn.transaction.meter.isExceeded {
       // Only a command that has the whole limit to itself fails. Its writes are rolled back.
       guard commandCount == 1 else { return keepCommands(commandCount - 1) }
-      phase = .completed(makeOutcome(replies, turn))
+      phase = .completed(makeOutcome(attempt))
       return
     }
     if failure == nil, context.now < deadline {
       let isDeferred =
         isShared
-        ? waitIfReserved(transaction, reservation, &context)
-        : delegateIfContended(turn, session, &context, &output)
+        ? waitIfReserved(attempt.turn.transaction, reservation, &context)
+        : delegateIfContended(attempt.turn, session, &context, &output)
       if isDeferred { return }
     }
-    if !transaction.pendingQueries.isEmpty {
-      return read(transaction.pendingQueries, at: .zero, &context, &output)
+    if !attempt.turn.transaction.pendingQueries.isEmpty {
+      return read(attempt.turn.transaction.pendingQueries, at: .zero, &context, &output)
     }
-    if let count = earlyCommandCount, commandCount > count, transaction.operations.isEmpty {
+    if let count = earlyCommandCount, commandCount > count,
+      attempt.turn.transaction.operations.isEmpty
+    {
       // Without a commit, nothing verifies that the reads are current for the later commands.
       return commands.removeLast(commands.count - count)
     }
     // Saving the cache any earlier would let the next attempt's first commands see scripts that its
     // later commands loaded.
-    if !turn.newScripts.isEmpty {
-      var scripts = turn.scripts
-      scripts.merge(turn.newScripts)
+    if !attempt.turn.newScripts.isEmpty {
+      var scripts = attempt.turn.scripts
+      scripts.merge(attempt.turn.newScripts)
       context.shared[ScriptCache.self] = scripts
     }
-    if !turn.newCursors.isEmpty {
-      var cursors = turn.localCursors
-      cursors.insert(turn.newCursors)
+    if !attempt.turn.newCursors.isEmpty {
+      var cursors = attempt.turn.localCursors
+      cursors.insert(attempt.turn.newCursors)
       context.shared[ScanCursorCache.self] = cursors
     }
-    if let error = transaction.commitError {
+    if let error = attempt.turn.transaction.commitError {
       splitOrFail(error)
-    } else if let command = transaction.commitCommand {
-      commit(command, of: turn, makeOutcome(replies, turn), context, &output)
-    } else if let (revision, staleReads) = transaction.rereads {
+    } else if let command = attempt.turn.transaction.commitCommand {
+      commit(command, of: attempt.turn, makeOutcome(attempt), context, &output)
+    } else if let (revision, staleReads) = attempt.turn.transaction.rereads {
       read(staleReads, at: revision, &context, &output)
     } else {
-      phase = .completed(makeOutcome(replies, turn))
+      phase = .completed(makeOutcome(attempt))
     }
   }
 
-  private func makeOutcome(_ replies: [(RedisReply, version: Int)], _ turn: RedisTurn) -> Outcome {
-    let unusedWatches = Set(queries.startedWatches + turn.endedWatches).filter {
-      turn.session.subscriptions.channels[$0] == nil
+  private func makeOutcome(_ attempt: BatchAttempt) -> Outcome {
+    let unusedWatches = Set(queries.startedWatches + attempt.turn.endedWatches).filter {
+      attempt.turn.session.subscriptions.channels[$0] == nil
     }
     return Outcome(
-      replies: replies,
-      session: turn.session,
+      replies: attempt.replies,
+      session: attempt.turn.session,
       unusedWatches: unusedWatches.sorted(),
-      earlierSessions: turn.earlierSessions
+      earlierSessions: attempt.turn.earlierSessions
     )
   }
 
@@ -600,23 +601,24 @@ extension RedisBatch {
     _ credential: Credential,
     _ context: inout CodecContext
   ) -> RedisKey? {
-    let transaction = turn.transaction
     if let directory = context.shared[WorkerDirectory.self], !directory.isEmpty {
-      let keys = transaction.firstKeys
+      let keys = turn.transaction.firstKeys
       context.budget.charge(steps: 2 * keys.count)
       let key = keys.first { directory[.init(credential: credential, key: $0)] != nil }
       if let key { return key }
     }
-    guard transaction.isReadyToCommit || turn.isSuspended else { return nil }
+    guard turn.transaction.isReadyToCommit || turn.isSuspended else { return nil }
     if conflictCount >= Self.maxConflictCount {
-      let reads = transaction.firstReads
+      let reads = turn.transaction.firstReads
       let changed = zip(reads, committedReads).first {
         $0.key == $1.key && $0.modified != $1.modified
       }
-      if let key = changed?.0.key ?? reads.first?.key ?? transaction.firstWildcard { return key }
+      if let key = changed?.0.key ?? reads.first?.key ?? turn.transaction.firstWildcard {
+        return key
+      }
     }
     guard !context.mirroredKeys.isEmpty else { return nil }
-    return KeyReservation.firstReserved(of: transaction.firstKeys, aheadOf: nil, &context)
+    return KeyReservation.firstReserved(of: turn.transaction.firstKeys, aheadOf: nil, &context)
   }
 }
 

@@ -16,7 +16,7 @@ struct RedisTurn: Sendable {
   var transaction: TransactionBuffer
   var random: OpaqueRandom
   /// The node's Unix time in milliseconds, used only for TIME and absolute expiration times.
-  let wallTime: Int64
+  var wallTime: Int64
   var node = NodeInfo()
   var scripts = ScriptCache()
   /// The scripts that commands have compiled, which the node caches after the last attempt.

@@ -52,7 +52,7 @@ struct TransactionBuffer: Sendable {
   var meter = WorkMeter()
   var queryResults: [RedisQuery: RedisQueryResult] = [:]
   /// The error that every store access throws, if an earlier attempt failed.
-  let failure: RedisError?
+  private(set) var failure: RedisError?
   /// Whether increments and deletes can skip reading the key and defer their reply to the commit.
   ///
   /// Deferring saves a round trip and avoids conflicts between clients that share a counter.
@@ -89,6 +89,7 @@ struct TransactionBuffer: Sendable {
   private(set) var flushedUser: RedisUser?
   /// The total size of the keys and values in `operations`.
   private var writtenByteCount = 0
+  private let addressOnlyMarker = AddressOnlyMarker()
 
   init(failure: RedisError?, canDefer: Bool) {
     self.failure = failure

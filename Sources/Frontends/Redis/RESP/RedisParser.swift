@@ -129,14 +129,13 @@ struct RedisParser: Sendable {
     from offset: inout Int,
     _ errorMessage: String
   ) throws(RedisError) -> Int? {
-    var digits: [UInt8] = []
     var end = offset + 1
     while end < input.count, input[end] != 13 {
-      digits.append(input[end])
       end += 1
-      guard digits.count <= 20 else { throw Self.protocolError(errorMessage) }
+      guard end - (offset + 1) <= 20 else { throw Self.protocolError(errorMessage) }
     }
     guard end + 1 < input.count else { return nil }
+    let digits = input.extracting((offset + 1)..<end).copied()
     guard let number = Int64(redis: digits), input[end + 1] == 10 else {
       throw Self.protocolError(errorMessage)
     }
