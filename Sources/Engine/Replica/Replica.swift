@@ -201,7 +201,7 @@ package struct Replica: Sendable {
     let next = min(
       consensus.nextDeadline,
       electionHold.deadline ?? .distantFuture,
-      forwards.nextExpiry
+      min(forwards.nextExpiry, proposals.batchDeadline ?? .distantFuture)
     )
     guard proposals.hasBatch, consensus.isLeader else { return next }
     // If Raft rejected the previous batch, no write completion will start the next turn.
@@ -472,6 +472,7 @@ package struct Replica: Sendable {
     guard consensus.isLeader else { return failBatch(Failure(.notLeader, detail: leader.rawValue)) }
     guard hasSpaceToCommit else { return failBatch(noSpaceFailure) }
     guard !divergenceDetector.knowsOfSplit else { return failBatch(Failure(.diverged)) }
+    proposals.endWaitIfDue(now: now)
     guard canProposeBatch(now: now) else { return }
     let (chunks, hasAuthChange) = proposals.takeBatch()
     var byteCount = 0

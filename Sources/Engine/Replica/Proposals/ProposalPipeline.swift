@@ -1,4 +1,4 @@
-import RoostBase
+package import RoostBase
 import RoostRaft
 import RoostStore
 import RoostWire
@@ -14,6 +14,8 @@ package struct ProposalPipeline: Sendable {
   /// The write latency after which the leader stops waiting for its own disk, provided that the
   /// followers keep committing.
   private static let slowDiskThreshold = Duration.milliseconds(50)
+  /// The time after a log write until which background renewals wait to share the next one.
+  private static let renewalInterval = Duration.milliseconds(20)
   /// The maximum backlog of unsynced proposal bytes while the local disk is slow.
   package var unsyncedByteLimit = 16 << 20
 
@@ -25,6 +27,9 @@ package struct ProposalPipeline: Sendable {
   package var cleanupEntryLimit = 64
 
   package var batch = OpenBatch()
+  /// The end of the batch's wait for more requests, or `nil` if it isn't waiting.
+  package private(set) var batchDeadline: Instant?
+  private var lastWriteTime = Instant(nanoseconds: 0)
   /// The ratio of worst-case to actual work in recently applied entries.
   private var discount = Self.defaultMaxDiscount
   private var maxDiscount = Self.defaultMaxDiscount
@@ -49,9 +54,10 @@ package struct ProposalPipeline: Sendable {
   /// Whether no request is batched and no proposal is waiting to be applied.
   var isEmpty: Bool { batch.isEmpty && proposedBatches.isEmpty }
   var hasBatch: Bool { !batch.isEmpty }
-  /// Whether the batch has requests that don't have to wait for earlier entries to be applied.
+  /// Whether the batch has requests that wait neither for others nor for earlier entries to apply.
   var hasProposableRequests: Bool {
-    batch.hasRenewals || hasBatch && (batch.nextChunkWork == 0 || availableWork > 0)
+    guard batchDeadline == nil else { return false }
+    return batch.hasRenewals || hasBatch && (batch.nextChunkWork == 0 || availableWork > 0)
   }
 
   private var availableWork: Int {
@@ -79,6 +85,23 @@ package struct ProposalPipeline: Sendable {
   ) {
     let maxWork = unappliedWorkTarget * discount / 4
     batch.add(header, request, of: sender, from: waiter, maxWork: maxWork)
+    batchDeadline = nil
+  }
+
+  /// Adds a renewal that no caller is waiting for, and that may therefore wait for others.
+  mutating func addBackgroundRenewal(
+    _ header: RequestHeader,
+    _ request: borrowing Span<UInt8>,
+    of sender: OpenBatch.Sender,
+    from waiter: Waiter
+  ) {
+    let deadline = hasBatch ? batchDeadline : lastWriteTime.advanced(by: Self.renewalInterval)
+    add(header, request, of: sender, from: waiter)
+    batchDeadline = deadline
+  }
+
+  mutating func endWaitIfDue(now: Instant) {
+    if let deadline = batchDeadline, now >= deadline { batchDeadline = nil }
   }
 
   /// Returns whether this node's disk is keeping up well enough to propose another batch.
@@ -105,6 +128,7 @@ package struct ProposalPipeline: Sendable {
   /// Removes all batched requests and returns the waiters of each chunk.
   mutating func abandonBatch() -> [ArraySlice<Waiter>] {
     var waiters: [ArraySlice<Waiter>] = []
+    batchDeadline = nil
     while hasBatch { waiters += batch.take(maxWork: .max).map { $0.waiters[...] } }
     return waiters
   }
@@ -139,6 +163,7 @@ package struct ProposalPipeline: Sendable {
     byteCount: Int,
     now: Instant
   ) {
+    lastWriteTime = now
     let startOffset = proposedByteCount - byteCount
     unsyncedWrites.append(
       UnsyncedWrite(ticket: ticket, lastIndex: lastIndex, startOffset: startOffset, startedAt: now)

@@ -1,5 +1,5 @@
 import RoostBase
-import RoostWire
+package import RoostWire
 
 /// Commands that open, renew, and close sessions.
 extension ReplicatedState {
@@ -12,6 +12,15 @@ extension ReplicatedState {
   /// Returns the session's slot, or `nil` if it is unknown, closed, or past its deadline.
   func liveSession(_ id: SessionID) -> UInt32? {
     sessions.liveSlot(of: id.rawValue, at: time.rawValue)
+  }
+
+  /// Returns the estimated time since a session's last renewal and until its expiry, if it is live.
+  package func lifetime(of id: SessionID) -> (elapsed: Duration, remaining: Duration)? {
+    guard let slot = liveSession(id) else { return nil }
+    return sessions.withElement(slot) { session in
+      let remaining = Duration.nanoseconds(session.deadline) - .nanoseconds(estimatedTime.rawValue)
+      return (.nanoseconds(session.ttl) - remaining, remaining)
+    }
   }
 
   mutating func openSession(

@@ -114,6 +114,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case leaseEnded = "lease ended and its keys were deleted"
   case transactionElse = "transaction took its else branch"
   case resultDeferred = "transaction deferred a result"
+  case renewalDelayed = "renewal waited to share a log write"
   case grantDenied = "renewal reported a grant whose user lost its rule"
   case guestServed = "restricted user allowed access"
   case guestDenied = "restricted user denied access"

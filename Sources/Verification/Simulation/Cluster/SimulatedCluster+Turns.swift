@@ -75,6 +75,7 @@ extension SimulatedCluster {
     checkTurn(node, process)
     checkMemory(node, process)
     checkWakeups(node, process)
+    if process.withReplica({ $0.proposals.batchDeadline != nil }) { hit(.renewalDelayed) }
     if let violation = process.withServer({ $0.invariantViolation }) {
       reportViolation("server invariant", "node \(node.id): \(violation)")
     }
