@@ -195,7 +195,11 @@ def measure(name, options):
         if not is_quick:
             recorder.compare(max(0, 7 - rounds), systems=["roost", "etcd"])
     elif name == "lists":
-        recorder.record(run_script("lists.py", "--json", *["--quick"] * is_quick))
+        for _ in range(rounds):
+            recorder.record(run_script("lists.py", "--json", *["--quick"] * is_quick))
+    elif name == "idle":
+        for system in recorder.systems * rounds:
+            recorder.record(run_script("idle.py", system, 300 if is_quick else 3000, 7), [system])
     elif name == "redis":
         requests = "2000" if is_quick else "50000"
         for _ in range(rounds):

@@ -120,12 +120,26 @@ SECTIONS = {
     "standard": Section(
         "Other standard workloads",
         "Each client waits for a reply before it sends its next request. A lock cycle is an "
-        "acquisition followed by a release, so it takes two writes.",
+        "acquisition followed by a release, so it takes two writes. ZooKeeper 3.8.0 isn't run "
+        "with one client, whose commits can stall (ZOOKEEPER-4537).",
         [
-            Row("Median put latency, 1 client", "put:1", ALL, "p50_us", " µs", (ETCD,)),
+            Row(
+                "Median put latency, 1 client",
+                "put:1",
+                against(ETCD, REDIS, SKELETON),
+                "p50_us",
+                " µs",
+                (ETCD,),
+            ),
             Row("Puts, 1,000 clients", "put:1000", ALL, charted=(ETCD,)),
             Row("Gets, 1,000 clients", "get:1000", STORES),
-            Row("Median lock/unlock cycle, 1 client", "lock:1", STORES, "p50_us", " µs"),
+            Row(
+                "Median lock/unlock cycle, 1 client",
+                "lock:1",
+                against(ETCD, REDIS),
+                "p50_us",
+                " µs",
+            ),
             Row("Lock/unlock cycles, 64 clients", "lock:64", STORES, charted=(ETCD,)),
             Row("Lock handoffs, 50 clients on one lock", "lock-contended:50", REPLICATED),
             Row("Renewals of 10,000 leases", "lease", against(ETCD, REDIS)),
@@ -154,10 +168,21 @@ SECTIONS = {
             Row("Puts of 1 MB, 100 on one connection", "large-puts", ETCD_API),
         ],
     ),
+    "idle": Section(
+        "Idle clients",
+        "Each of 3,000 clients has a connection to one of the members, and renews a session or a "
+        "lease every 3.3 s. The renewals are evenly spread, and the figures are totals for all "
+        "three members. Roost commits every renewal, whereas etcd keeps them in memory.",
+        [
+            Row(f"{label}, 3,000 idle {kind}", "idle", systems, field, unit)
+            for kind, systems in [("sessions", WITH_ETCD), ("leases", ETCD_API)]
+            for label, field, unit in [("CPU", "cpu_ms", " ms/s"), ("Log syncs/s", "syncs", "")]
+        ],
+    ),
     "lists": Section(
         "Lists and watches",
         "`Tests/Benchmarks/lists.py` calls each leader through the etcd API, and the times include "
-        "its Python client. It starts each system once and reports the median of 3 to 2,000 "
+        "its Python client. A round starts each system and reports the median of 3 to 2,000 "
         "repetitions, except that paging and the 128 ranges are timed once.",
         [Row(name, name, BOTH, "ms", " ms", protocol="etcd") for name in LIST_WORKLOADS],
     ),
@@ -212,10 +237,12 @@ SECTIONS = {
         "Memory and restarts after a bulk load",
         "Each key is written once, which is the best case for memory. The table shows the resident "
         "memory of the largest node, 3 seconds after the last write. A restart is the time from "
-        "starting all nodes, after `kill -9`, until a write succeeds.",
+        "starting all nodes, after `kill -9`, until a write succeeds. **A Roost node needs "
+        "1.2 GiB to accept these keys,** because its "
+        "[quota](../operations/STORAGE.md#manage-the-storage-quota) is 3/8 of its memory.",
         [
             Row(
-                "Memory per node, 1 million keys",
+                "Resident memory, 1 million keys",
                 "load",
                 STORES,
                 "max_rss_mb",

@@ -173,7 +173,8 @@ final class Load {
   private func issueScheduledRequests() throws(LoadError) {
     guard case .openLoop(var schedule) = mode else { return }
     while !idleSlots.isEmpty, let startTime = schedule.take(by: now) {
-      let slot = idleSlots.removeLast()
+      // Each slot has its own lease, so they must take turns.
+      let slot = options.workload == .lease ? idleSlots.removeFirst() : idleSlots.removeLast()
       try begin(slot, at: startTime, on: connection(of: slot))
     }
     mode = .openLoop(schedule)
