@@ -229,7 +229,7 @@ let package = Package(
     extendedTests("ServerIntegration", "Etcd", "Fuzzer", "Redis", "Simulation"),
     extendedTests("Node", "Node", "Etcd", "Redis", "kvctl", "trapnode"),
     extendedTests("Testing", "Testing", "Node", "Recipes"),
-    extendedTests("Simulation", "ClusterSupport"),
+    extendedTests("Simulation", "ClusterSupport", exclude: ["Replays"]),
     extendedTests("EndToEnd", "ClusterSupport", "Recipes", "kvctl", "kvd"),
     extendedTests("ModelChecker", "ModelChecker"),
     extendedTests("Fuzzer", "Fuzzer", "Etcd", "Redis", "kvd", "kvsim"),

@@ -1,6 +1,7 @@
 import RoostJournal
 import RoostStore
 import ClusterSupport
+import Foundation
 import TestSupport
 import Testing
 @testable import RoostSimulation
@@ -8,6 +9,14 @@ import Testing
 /// Minimal reproductions of bugs found by the simulator.
 @Suite struct SimulationRegressionTests {
   private static let second: UInt64 = 1_000_000_000
+
+  /// Runs the files that `kvsim shrink` wrote for failures that have been fixed.
+  @Test(.slow, arguments: Scenario.files(in: "Replays"))
+  func replayHasNoViolation(path: String) throws {
+    let recipe = try #require(SimulationRecipe(String(contentsOfFile: path, encoding: .utf8)))
+    let report = SimulatedCluster(recipe.plan, frontends: allFrontends).run()
+    #expect(report.passed, "\(report)")
+  }
 
   /// Regression test: all clients logged in as the guest, so auth setup never finished and no
   /// workload ran.

@@ -215,10 +215,14 @@ extension SimulatedCluster {
     case .message(let message):
       record("receive", node, "\"from\":\(connection.peer(of: node.index)),\(message.jsonFields)")
     case .request(let correlationID, let kind, let isConfirmed):
+      guard kind != .status else { return }
+      trace("node \(node.id)", "\(kind) \(correlationID) on connection \(connection.id)")
       if kind == .watch { connection.hasWatches = true }
+      // Another node's late rejection makes a client repeat a call that is still pending here. The
+      // next response may be for the first attempt, so its bound stays.
+      guard connection.pendingResponses[correlationID] == nil else { return }
       // A linearizable read must reflect every entry that any node has applied so far.
-      let minIndex = isConfirmed ? checker.commitIndex : .zero
-      if kind != .status { connection.pendingResponses[correlationID] = minIndex }
+      connection.pendingResponses[correlationID] = isConfirmed ? checker.commitIndex : .zero
     }
   }
 
@@ -313,6 +317,11 @@ extension SimulatedCluster {
     _ applied: LogIndex
   ) {
     if reply.prefix(2).elementsEqual([UInt8(ErrorCode.busy.rawValue), 0]) { hit(.busy) }
+    if traceHandler != nil, connection.pendingResponses[correlationID] != nil,
+      let failure = try? Failure(decodingAll: Array(reply))
+    {
+      trace("node \(connection.downstream.from + 1)", "rejected \(correlationID): \(failure.code)")
+    }
     guard let minIndex = connection.pendingResponses.removeValue(forKey: correlationID),
       reply.prefix(2).elementsEqual([0, 0])
     else { return }
