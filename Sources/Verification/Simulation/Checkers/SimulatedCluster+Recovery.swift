@@ -124,6 +124,9 @@ extension SimulatedCluster {
       }
     }
     guard let applied, applied < committed, applied == impaired.status?.applied else { return }
+    // One batch of entries can take this long to cross a saturated link. A member that is receiving
+    // one is slow, and not stuck.
+    guard !network.isSaturated(toward: impaired.index) else { return }
     checkNoWrites(through: impaired, since: start + duration / 2)
   }
 
