@@ -34,6 +34,10 @@ final class OperatorClient {
   static let callTimeout = 5 * SimulationPlan.second
   /// The time for which ``execute(_:)`` retries a command, in nanoseconds.
   static let retryTimeout = 20 * SimulationPlan.second
+  /// The time for which a full reply cache restarts that timeout, in nanoseconds.
+  ///
+  /// It exceeds the lifetime of any cached reply.
+  private static let overloadTimeout = 90 * SimulationPlan.second
 
   private let cluster: SimulatedCluster
   private var machine: ClientMachine
@@ -81,12 +85,18 @@ final class OperatorClient {
 
   /// Retries a command until the cluster applies it, and returns `nil` if that times out.
   func execute(_ command: Command) -> Reply? {
-    let deadline = cluster.now + Self.retryTimeout
+    let start = cluster.now
+    var deadline = start + Self.retryTimeout
     while cluster.report.passed, cluster.now < deadline {
-      if let bytes = call(.command(command)), !ClusterChecker.isNodeFailure(bytes),
-        !ClusterChecker.isAdmissionFailure(bytes)
-      {
-        return try? Reply(decodingAll: bytes)
+      if let bytes = call(.command(command)), !ClusterChecker.isNodeFailure(bytes) {
+        if !ClusterChecker.isAdmissionFailure(bytes) { return try? Reply(decodingAll: bytes) }
+        // The workload can fill a small reply cache with entries that outlive the retry timeout.
+        // The rejection comes from the replicated state, so the cluster is available.
+        if (try? Failure(decodingAll: bytes))?.code == .overloaded,
+          cluster.now < start + Self.overloadTimeout
+        {
+          deadline = cluster.now + Self.retryTimeout
+        }
       }
       cluster.run(for: 100 * SimulationPlan.millisecond)
     }
