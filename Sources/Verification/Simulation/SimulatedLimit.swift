@@ -1,5 +1,6 @@
 import RoostBase
 import RoostClientCore
+import RoostRaft
 import RoostReplica
 import RoostServer
 import RoostStore
@@ -165,6 +166,19 @@ extension SimulationPlan {
     for limit in SimulatedLimit.capacities where random.chance(1, in: 2) {
       limit.lower?(&self, &random)
     }
+  }
+
+  /// Raises the limits on pending proposals if a client's request can exceed them and about 64 KiB.
+  ///
+  /// A request above such a limit is admitted only when nothing else is pending, but a client sends
+  /// a renewal just ahead of every attempt at so large a request. A real node's limits are several
+  /// times the size of the largest request.
+  mutating func makeRoomForLargeRequests() {
+    let putCount = workload.completeTransactions > 0 ? TransactionModel.maxKeyCount + 1 : 1
+    let byteCount = putCount * (workload.valueSizeThresholds.max() ?? 0)
+    guard byteCount > 60_000 else { return }
+    settings.uncommittedByteLimit = max(settings.uncommittedByteLimit, 2 * byteCount)
+    replicaLimits["batched bytes"] = nil
   }
 
   /// Shrinks a random subset of the windows, and makes the clients abandon calls inside them.

@@ -177,6 +177,7 @@ package struct SimulationPlan: Sendable {
     if includesLifecycle, nodeCount >= 3, !hasLowCapacities, incidentRandom.chance(1, in: 6) {
       addIncident(incidentRandom.choose(from: LifecyclePlan.Impairment.lasting))
     }
+    makeRoomForLargeRequests()
   }
 
   private mutating func randomizeTunings(_ random: inout SplitMix64) {
