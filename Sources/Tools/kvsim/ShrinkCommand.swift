@@ -60,6 +60,7 @@ enum ReplayCommand: Subcommand {
   static let summary = "Replay a run saved by 'shrink'"
   static let takesFile = true
   static let optionTable: [Option] = [.trace]
+  private static let groupNames = SimulationRecipe.SettingGroup.allCases.map(\.rawValue)
 
   static let usage = """
     usage: kvsim replay FILE [OPTIONS]
@@ -70,7 +71,7 @@ enum ReplayCommand: Subcommand {
       seconds S     planned duration
       end N         time when faults stop, in nanoseconds
       clients N     number of clients
-      without ...   any of: conditions clocks limits disks turns
+      without ...   any of: \(groupNames.joined(separator: " "))
       faults ...    indexes of the faults to inject
       bug NAME      bug to inject
     """

@@ -96,7 +96,7 @@ struct SwarmCoordinator {
       if let seed = UInt64(child.seed) { nextSeed = max(nextSeed, seed + 1) }
     case "done": handleDone(fields)
     case "found" where fields.count > 2:
-      recordFailure("seed \(child.seed) FOUND \(fields[1]): \(fields[2])")
+      recordFailure(of: child, "\(fields[1]): \(fields[2])")
     default: break
     }
   }
@@ -118,9 +118,11 @@ struct SwarmCoordinator {
     }
   }
 
-  private mutating func recordFailure(_ text: String) {
+  private mutating func recordFailure(of child: Child, _ text: String) {
     failureCount += 1
-    print(text)
+    let options = "--seconds \(job.seconds)" + (job.bug.map { " --bug \($0)" } ?? "")
+    print("seed \(child.seed) FOUND \(text)")
+    print("  replay with: kvsim run --seed \(child.seed) \(options)")
     HostEnvironment.flush()
   }
 
@@ -134,7 +136,7 @@ struct SwarmCoordinator {
   private mutating func handleExit(_ child: Child) -> Child? {
     let status = child.output.waitForExit()
     guard status & 0x7F != 0 || status >> 8 > 1, let seed = UInt64(child.seed) else { return nil }
-    recordFailure("seed \(child.seed) FOUND crash: worker terminated with wait status \(status)")
+    recordFailure(of: child, "crash: worker terminated with wait status \(status)")
     guard job.continuesAfterFailure, HostEnvironment.elapsedSeconds < job.deadline else {
       return nil
     }
