@@ -97,7 +97,6 @@ package struct EndpointReport: Equatable, Sendable {
   package let address: String
   /// The most recent error message, or `nil` if the endpoint is healthy or hasn't been tried.
   package let failure: String?
-
   /// Whether the lookup or the node was silent, as opposed to reporting an error.
-  package var hasTimedOut: Bool { failure?.hasSuffix("timed out") == true }
+  package var hasTimedOut = false
 }

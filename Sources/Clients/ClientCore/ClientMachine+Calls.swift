@@ -272,11 +272,11 @@ extension ClientMachine {
         calls[id]?.noQuorumSince = now
         deadlines.set(id, at: now.advanced(by: settings.quorumTimeout))
       }
-      endpoints[index].failure = failure.code.message
+      endpoints[index].failure = EndpointFailure(failure.code.message)
     } else {
       calls[id]?.noQuorumSince = nil
       if failure.code == .halted || failure.code == .notMember {
-        endpoints[index].failure = failure.code.message
+        endpoints[index].failure = EndpointFailure(failure.code.message)
       }
     }
     scheduleRetry(id, now: now)

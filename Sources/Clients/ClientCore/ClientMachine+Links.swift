@@ -180,13 +180,14 @@ extension ClientMachine {
   mutating func failEndpoint(
     _ index: Int,
     because reason: String,
+    isTimeout: Bool = false,
     now: Instant,
     into effects: inout ClientEffects
   ) {
     select(after: .didFail, at: index, now: now, into: &effects)
     guard index != selector.spareIndex else { return endpoints[index].resetConnection() }
     endpoints[index].failureCount += 1
-    endpoints[index].failure = reason
+    endpoints[index].failure = EndpointFailure(reason, isTimeout: isTimeout)
     setInterruption(reason, at: index, into: &effects)
     abandonConnection(index, now: now, into: &effects)
     failUnreachableCalls(index, now: now, into: &effects)
@@ -248,13 +249,14 @@ extension ClientMachine {
       } else if case .resolving = endpoints[index].state {
         // The lookup continues, and a later attempt gets its result.
         effects.closes.append(link)
-        failEndpoint(index, because: "DNS lookup timed out", now: now, into: &effects)
+        let reason = "DNS lookup timed out"
+        failEndpoint(index, because: reason, isTimeout: true, now: now, into: &effects)
       } else if !endpoints[index].isOpen, endpoints[index].extendAttempt(now: now) {
         passOver(index, now: now, into: &effects)
       } else {
         endpoints[index].slowUntil = now.advanced(by: Self.slowPeriod)
         effects.closes.append(link)
-        failEndpoint(index, because: "timed out", now: now, into: &effects)
+        failEndpoint(index, because: "timed out", isTimeout: true, now: now, into: &effects)
       }
     }
   }

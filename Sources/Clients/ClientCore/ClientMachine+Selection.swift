@@ -25,7 +25,9 @@ extension ClientMachine {
     if exchange(&endpoints[index].interruption, with: reason) != reason, isInUse {
       setInterruption(reason, at: index, into: &effects)
     }
-    if isInUse, endpoints[index].failure == nil { endpoints[index].failure = reason }
+    if isInUse, endpoints[index].failure == nil, let reason {
+      endpoints[index].failure = EndpointFailure(reason)
+    }
     select(after: .didReport(report, isInUse: isInUse), at: index, now: now, into: &effects)
   }
 

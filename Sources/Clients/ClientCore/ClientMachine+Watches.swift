@@ -197,7 +197,7 @@ extension ClientMachine {
       watches[slot].state = .paused
       watches[slot].setInterruption(failure.message, into: &effects)
       pausedWatches.append((now.advanced(by: .milliseconds(100)), id))
-      endpoints[index].failure = failure.code.message
+      endpoints[index].failure = EndpointFailure(failure.code.message)
       select(afterRejection: .didRefuse, at: index, now: now, into: &effects)
     default:
       endWatch(slot)

@@ -195,6 +195,12 @@ package struct ClientMachine: Sendable {
 
   /// The most recent failure of each endpoint.
   package var reports: [EndpointReport] {
-    endpoints[listedIndices].map { EndpointReport(address: $0.address, failure: $0.failure) }
+    endpoints[listedIndices].map {
+      EndpointReport(
+        address: $0.address,
+        failure: $0.failure?.message,
+        hasTimedOut: $0.failure?.isTimeout == true
+      )
+    }
   }
 }

@@ -61,7 +61,7 @@ package struct Endpoint: Sendable {
   /// The number of times that the current attempt has continued after a timeout.
   private var extensionCount = 0
   var failureCount = 0
-  var failure: String?
+  var failure: EndpointFailure?
 
   init(address: String) { self.address = address }
 
@@ -154,5 +154,17 @@ package struct Endpoint: Sendable {
   /// Estimates the current cluster time from the last value that the node reported.
   func clusterTime(now: Instant) -> ClusterTime {
     ClusterTime(clusterTime.rawValue &+ now.nanoseconds(since: openedAt))
+  }
+}
+
+/// The reason that an endpoint is unusable.
+struct EndpointFailure: Sendable {
+  let message: String
+  /// Whether the client gave up waiting, as opposed to receiving an error.
+  let isTimeout: Bool
+
+  init(_ message: String, isTimeout: Bool = false) {
+    self.message = message
+    self.isTimeout = isTimeout
   }
 }
