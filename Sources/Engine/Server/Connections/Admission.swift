@@ -109,7 +109,28 @@ struct Admission: Sendable {
       (.probing, .didAdmit(let account, let credential)),
       (.client, .didAdmit(let account, let credential)):
       .client(account, credential)
-    default: preconditionFailure("a connection can't have this event in its current state")
+    // The illegal pairs are listed so that a new state or event needs a decision for each pair.
+    case (.dialing, .didStartReading), (.dialing, .didIdentifyClient),
+      (.dialing, .didIdentifyProbe), (.dialing, .didServePublicRequest), (.dialing, .didIdle),
+      (.dialing, .didAdmit), (.dialing, .didRevoke),
+      (.queued, .didOpenSocket), (.queued, .didIdentifyClient), (.queued, .didIdentifyProbe),
+      (.queued, .didIdentifyMember), (.queued, .didServePublicRequest), (.queued, .didIdle),
+      (.queued, .didAdmit), (.queued, .didRevoke),
+      (.handshaking, .didOpenSocket), (.handshaking, .didStartReading),
+      (.handshaking, .didServePublicRequest), (.handshaking, .didIdle), (.handshaking, .didAdmit),
+      (.handshaking, .didRevoke),
+      (.probing, .didOpenSocket), (.probing, .didStartReading), (.probing, .didIdentifyClient),
+      (.probing, .didIdentifyProbe), (.probing, .didIdentifyMember), (.probing, .didIdle),
+      (.probing, .didRevoke),
+      (.anonymous, .didOpenSocket), (.anonymous, .didStartReading),
+      (.anonymous, .didIdentifyClient), (.anonymous, .didIdentifyProbe),
+      (.anonymous, .didIdentifyMember),
+      (.client, .didOpenSocket), (.client, .didStartReading), (.client, .didIdentifyClient),
+      (.client, .didIdentifyProbe), (.client, .didIdentifyMember), (.client, .didIdle),
+      (.member, .didOpenSocket), (.member, .didStartReading), (.member, .didIdentifyClient),
+      (.member, .didIdentifyProbe), (.member, .didServePublicRequest), (.member, .didIdle),
+      (.member, .didAdmit), (.member, .didRevoke):
+      preconditionFailure("a connection can't have this event in its current state")
     }
   }
 
