@@ -41,7 +41,7 @@ import Testing
           "\(page): unknown cluster.sh command '\(subcommand)'"
         )
       case "swift", "git", "cd", "curl", "export", "source", "kill", "for", "while", "do", "done",
-        "mkdir", "eval":
+        "mkdir", "eval", "mv", "python3", "pip", "pytest":
         continue
       default:
         let path = String(executable)

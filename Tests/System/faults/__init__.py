@@ -1,0 +1,1 @@
+"""Tests under bad networks, scarce resources, incidents, and long uptimes."""

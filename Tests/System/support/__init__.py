@@ -1,0 +1,1 @@
+"""Clusters, clients, and networks that the system tests and the benchmarks share."""
