@@ -112,7 +112,7 @@ import Testing
     try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(wipedNode)")
     try servers.start(wipedNode, ["--bootstrap"])
     try servers.start(laggingNode, ["--bootstrap"])
-    try await servers.waitForStatus(of: laggingNode)
+    try await servers.waitForLog(of: wipedNode, toContain: "member \(laggingNode) reports")
     try await servers.waitForLog(of: wipedNode, toContain: "disk was lost")
     let remainingClient = try servers.client(of: [wipedNode, laggingNode], timeout: .seconds(1))
     await #expect(throws: RoostError.self) { _ = try await remainingClient.get([1]) }

@@ -24,7 +24,9 @@ import Testing
     // `/version` belongs to the etcd JSON gateway.
     #expect((http?.hasPrefix("HTTP/1.1 200") == true) == (list == "http,etcd"))
     if list == "http,redis" {
-      let post = "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n"
+      let login = Security.isEnabled ? "Authorization: Bearer \(Security.token)\r\n" : ""
+      let post =
+        "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\n\(login)Content-Length: 0\r\n\r\n"
       #expect(try await reply(to: post, from: address)?.hasPrefix("HTTP/1.1 404") == true)
     }
   }
