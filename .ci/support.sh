@@ -14,7 +14,8 @@ die() {
 }
 
 set_up() {
-  mkdir -p "$logs" "$tools"
+  mkdir -p "$logs" "$tools/bin"
+  : >"$logs/system-tests.log"
   scratch=$(mktemp -d)
   trap tear_down EXIT
 }
@@ -43,6 +44,9 @@ need() {
   ((${#packages[@]} == 0)) || install_packages "${packages[@]}"
 }
 
+# need_packages PACKAGE...: installs Debian packages that have no program to look for.
+need_packages() { dpkg -s "$@" >/dev/null 2>&1 || install_packages "$@"; }
+
 install_packages() {
   echo "installing $*"
   update_package_lists
@@ -50,29 +54,41 @@ install_packages() {
 }
 
 # install_once DIRECTORY COMMAND...: runs a command that fills the directory, unless it has
-# already succeeded. What an interrupted or failed attempt left behind is deleted first.
+# already succeeded with the same arguments. What an earlier command left behind is deleted first.
 install_once() {
   # Another run in this checkout may need the same tool.
   flock 9
-  [[ ! -e $1/.installed ]] || return 0
+  [[ $(cat "$1/.installed" 2>/dev/null) != "${*:2}" ]] || return 0
   echo "installing ${1##*/}"
   rm -rf --one-file-system "$1"
   mkdir "$1"
   "${@:2}" 9>&- || die "cannot install ${1##*/}"
-  touch "$1/.installed"
+  echo "${*:2}" >"$1/.installed"
 } 9>"$1.lock"
 
-# need_from_pypi DIRECTORY PIP_ARGUMENT...
-need_from_pypi() {
-  need python3 pip3:python3-pip
-  install_once "$1" pip3 install --quiet --target "$@"
+# need_python NAME [REQUIREMENTS]: creates the virtual environment $tools/python-NAME.
+need_python() {
+  local requirements=${2:-Tests/System/requirements/$1.txt} checksum
+  need python3
+  python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+  # The checksum is an argument so that a change of versions replaces the environment.
+  checksum=$(cat "$requirements" Tests/System/requirements/pytest.txt | cksum)
+  install_once "$tools/python-$1" create_environment "$tools/python-$1" "$requirements" "$checksum"
+}
+
+create_environment() {
+  python3 -m venv "$1" && "$1/bin/pip" install --quiet --disable-pip-version-check -r "$2"
 }
 
 # need_from_conda DIRECTORY PACKAGE...
 need_from_conda() { install_once "$1" micromamba create -qy -c conda-forge -p "$@"; }
 
-# need_unpacked PACKAGE: extracts a Debian package into $tools/PACKAGE without running its scripts.
-need_unpacked() { install_once "$tools/$1" unpack_package "$1"; }
+# need_unpacked PACKAGE PROGRAM: extracts a Debian package without running its scripts, which would
+# start a system service, and links one of its programs into $tools/bin.
+need_unpacked() {
+  install_once "$tools/$1" unpack_package "$1"
+  ln -sf "$tools/$1/$2" "$tools/bin"
+}
 
 unpack_package() {
   update_package_lists &&
@@ -120,36 +136,6 @@ logged() {
     die "$1 failed; see $log"
   fi
   tail -n 1 "$log"
-}
-
-# build_tests NAME [FLAG...]
-build_tests() { logged "$1-build" swift build --build-tests "${@:2}"; }
-
-# run_tests NAME [FLAG...]
-run_tests() { run_test_command "$1" swift test "${@:2}"; }
-
-# run_test_command NAME COMMAND...: runs Swift tests with a time limit, and lists failed and hung
-# tests.
-run_test_command() {
-  step "$1-tests"
-  # Log to a file, because a process leaked by a crashed test would keep a pipe open.
-  local log=$logs/$1-tests.log status=0
-  timeout --kill-after=10 "${ROOST_TEST_TIMEOUT:-1500}" "${@:2}" \
-    >"$log" 2>&1 </dev/null &
-  # Unlike a foreground `timeout`, `wait` can be interrupted with Ctrl-C.
-  wait $! || status=$?
-  if ((status != 0)); then
-    grep -aE -m 100 '✘|error: |Fatal|SUMMARY' "$log" || true
-    echo "-- tests that started but did not finish:"
-    awk '/ Test case / { next }
-      / Test .* started\.$/ { running[$3] = 1 }
-      / Test .* (passed|failed) after/ { delete running[$3] }
-      END { for (name in running) print name }' "$log"
-    echo "-- end of the log:"
-    tail -n 60 "$log"
-    die "the tests exited with status $status; see $log"
-  fi
-  grep -a 'Test run with [1-9]' "$log" || die "no tests ran; see $log"
 }
 
 # attempt NAME COMMAND...: runs a command, and adds its result and time to the summary instead of

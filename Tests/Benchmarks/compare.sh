@@ -132,7 +132,9 @@ measure() {
     case ${workload%%:*} in
       put | get | get-stale | mix | lock | lock-contended)
         if [ -z "$is_filled" ]; then
-          fill "${key_flags[@]}" $([ "$system" != redis3 ] || echo --connections 500)
+          fill_flags=("${key_flags[@]}")
+          [ "$system" != redis3 ] || fill_flags+=(--connections 500)
+          fill "${fill_flags[@]}"
           is_filled=1
           # Give the JVM's JIT compiler time to warm up before measuring.
           [ "$system" != zookeeper ] || next_warmup=5

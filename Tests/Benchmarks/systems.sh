@@ -7,24 +7,28 @@
 #   ENDPOINTS    the client endpoints, leader first
 #   PIDS         the server process IDs, in the same order
 # Append -tls to roost, roost-etcd, or etcd to encrypt both client and peer connections.
-# ROOST_BIN and ETCD_BIN override the directories of Roost's and etcd's binaries.
+# ROOST_BIN_DIR overrides the directory of Roost's programs.
 # Docs/reference/BENCHMARKS.md explains each system's configuration.
 
+# shellcheck disable=SC2034 # The scripts that source this file use it.
 SYSTEMS="roost roost-etcd skeleton etcd34 etcd redis1 redis3 zookeeper"
 INSTALL_DIR=${ROOST_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/roost-peers}
-ETCD_DIR=${ETCD_BIN:-$INSTALL_DIR/etcd/usr/bin}
+# The system `etcd` is the first one on the PATH, except that install.sh's replaces Debian's own.
+DEBIAN_ETCD=/usr/bin/etcd
+ETCD_DIR=$(dirname "$(command -v etcd || echo $DEBIAN_ETCD)")
+[ ! "$ETCD_DIR" -ef "${DEBIAN_ETCD%/*}" ] || ETCD_DIR=$INSTALL_DIR/etcd/usr/bin
 ROOT=$(cd -- "${BASH_SOURCE[0]%/*}/../.." && pwd)
-ROOST_BIN=${ROOST_BIN:-$ROOT/.build/release}
-KVBENCH=$ROOST_BIN/kvbench
+ROOST_BIN_DIR=${ROOST_BIN_DIR:-$ROOT/.build/release}
+KVBENCH=$ROOST_BIN_DIR/kvbench
 
 declare -a PID=() BENCH_FLAGS
 PIDS='' ENDPOINTS='' KIND='' NODE_COUNT=3 DATA_DIR='' BASE_PORT=0 TLS_DIR=''
 
 is_installed() {
   case ${1%-tls} in
-    roost*) [ -x "$ROOST_BIN/kvd" ] ;;
+    roost*) [ -x "$ROOST_BIN_DIR/kvd" ] ;;
     skeleton) [ -x "$INSTALL_DIR/skeleton" ] ;;
-    etcd34) command -v etcd >/dev/null ;;
+    etcd34) [ -x "$DEBIAN_ETCD" ] ;;
     etcd) [ -x "$ETCD_DIR/etcd" ] ;;
     redis*) command -v redis-server >/dev/null ;;
     zookeeper) [ -e /usr/share/java/zookeeper.jar ] && command -v java >/dev/null ;;
@@ -156,7 +160,7 @@ start_roost() {
   for n in 1 2 3; do peers+=${peers:+,}$n=$(endpoint $n); done
   [ -z "$TLS_DIR" ] || flags+=(--tls-certificate "$TLS_DIR/node.pem" --tls-key "$TLS_DIR/node.key"
     --tls-ca "$TLS_DIR/ca.pem")
-  run "$2" "$ROOST_BIN/kvd" --id "$2" --cluster-id be9c --peers "$peers" \
+  run "$2" "$ROOST_BIN_DIR/kvd" --id "$2" --cluster-id be9c --peers "$peers" \
     --data-dir "$DATA_DIR/n$2/data" "${flags[@]}"
 }
 
@@ -165,21 +169,23 @@ start_skeleton() {
 }
 
 start_etcd() {
-  local program=etcd members='' n scheme=http flags=()
+  local program=$DEBIAN_ETCD members='' n scheme=http flags=()
   [ "$1" = etcd34 ] || program=$ETCD_DIR/etcd
   if [ -n "$TLS_DIR" ]; then
     scheme=https
     # kvbench doesn't send ALPN, so gRPC needs a port that isn't shared with HTTP.
     local -x GRPC_ENFORCE_ALPN_ENABLED=false
     "$program" --help 2>&1 | grep -q listen-client-http-urls ||
-      { echo "etcd-tls requires etcd 3.5.8 or later; set ETCD_BIN" >&2; return 1; }
+      { echo "etcd-tls requires etcd 3.5.8 or later; put one on the PATH" >&2; return 1; }
     flags=(--listen-client-http-urls "https://$(endpoint $((4 + $2)))"
       --cert-file "$TLS_DIR/node.pem" --key-file "$TLS_DIR/node.key"
       --peer-cert-file "$TLS_DIR/node.pem" --peer-key-file "$TLS_DIR/node.key"
       --peer-trusted-ca-file "$TLS_DIR/ca.pem" --peer-client-cert-auth)
   fi
   for n in 1 2 3; do members+=${members:+,}n$n=$scheme://$(endpoint $((10 + n))); done
-  local client_url=$scheme://$(endpoint "$2") peer_url=$scheme://$(endpoint $((10 + $2)))
+  local client_url peer_url
+  client_url=$scheme://$(endpoint "$2")
+  peer_url=$scheme://$(endpoint $((10 + $2)))
   run "$2" "$program" --name "n$2" --data-dir "$DATA_DIR/n$2" \
     --listen-client-urls "$client_url" --advertise-client-urls "$client_url" \
     --listen-peer-urls "$peer_url" --initial-advertise-peer-urls "$peer_url" \

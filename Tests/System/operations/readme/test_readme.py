@@ -1,26 +1,25 @@
-#!/usr/bin/env python3
 """Runs the commands of the README and the introduction, and checks their output and cleanup.
 
-usage: readme.py [--debug-only]
-
-The pages run as they do for a new user, who has no release build: the script hides the link
-.build/release, so nothing else may use it meanwhile. It then moves a running cluster to the release
-build, unless --debug-only is given. Needs curl, etcdctl, redis-cli, and ports 7401 to 7403.
+The pages run as they do for a new user, who has no release build. These tests therefore build the
+checkout and hide the link .build/release, which nothing else may use meanwhile.
 """
 
-import contextlib
 import os
 import re
-import signal
 import socket
 import subprocess
-import sys
 import tempfile
-import time
 import urllib.request
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[3]
+import pytest
+
+from support.node_processes import ROOT, wait_until
+from support.prerequisites import skip_or_fail
+from support.process_table import kill_processes_with, processes_with
+
+pytestmark = [pytest.mark.nightly, pytest.mark.requires("swift", "curl", "etcdctl", "redis-cli")]
+
 RELEASE = ROOT / ".build/release"
 DEBUG_NOTICE = "several times slower. For the release build: ./cluster.sh upgrade\n"
 
@@ -70,7 +69,7 @@ class Shell:
             actual = re.sub(r"node \d killed", "node 1 killed", output)
             # On a slow disk, kvctl also reports how long it waited for a lock.
             actual = re.sub(r"^locked after .*\n", "", actual, flags=re.M)
-            assert actual.strip() == expected.strip(), f"expected:\n{expected}got:\n{output}"
+            assert actual.strip() == expected.strip()
         leaked = [
             name
             for pid, name in self.processes().items()
@@ -81,16 +80,40 @@ class Shell:
 
     def processes(self):
         """Returns the names of all running processes started from this shell, by process ID."""
-        names = {}
-        for path in Path("/proc").glob("[0-9]*"):
-            with contextlib.suppress(OSError):
-                if f"ROOST_HOME={self.home}".encode() in (path / "environ").read_bytes():
-                    names[int(path.name)] = (path / "comm").read_text().strip()
+        names = processes_with("ROOST_HOME", self.home)
         names.pop(self.process.pid, None)
         return names
 
 
-def follow_readme(shell):
+@pytest.fixture
+def shell(request, cleanup):
+    """A new shell, because each page must work without anything that the other has set up."""
+    if hasattr(request.config, "workerinput"):
+        skip_or_fail("the test changes the checkout's builds, so it can't run with -n")
+    # The pages use fixed ports. Fail instead of writing to another cluster that listens there.
+    for port in range(7401, 7404):
+        socket.create_server(("127.0.0.1", port)).close()
+    home = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="roost-"))
+    shell = Shell(home)
+    cleanup.enter_context(shell.process)
+    cleanup.callback(kill_processes_with, "ROOST_HOME", home)
+    yield shell
+    # pytest shows this only if the test has failed.
+    for log in sorted(Path(home).glob("*/n[0-9]*/log")):
+        print(f"== {log.relative_to(home)}\n{log.read_text(errors='replace')[-2000:]}")
+
+
+@pytest.fixture
+def without_release_build(shell):
+    """Removes SwiftPM's link to the release build. The next release build creates it again."""
+    target = RELEASE.readlink() if RELEASE.is_symlink() else None
+    RELEASE.unlink(missing_ok=True)
+    yield
+    if target and not RELEASE.is_symlink():
+        RELEASE.symlink_to(target)
+
+
+def test_readme_commands_print_what_page_shows(shell, without_release_build):
     executed = []
     for command, expected in commands("README.md"):
         output = shell.run(command, expected)
@@ -101,33 +124,36 @@ def follow_readme(shell):
             dashboard = re.search(r"http://\S+", output)[0]
         elif command == "./cluster.sh kill leader":
             assert urllib.request.urlopen(dashboard, timeout=120).status == 200
-    assert "./cluster.sh demo" in executed, executed
-    assert not shell.processes(), shell.processes()
+    assert "./cluster.sh demo" in executed
+    assert shell.processes() == {}
+    assert not RELEASE.exists(), "a command made a release build"
 
 
 def wait_for_lines(path, count):
-    deadline = time.monotonic() + 120
-    while not path.exists() or len(path.read_text().splitlines()) < count:
-        assert time.monotonic() < deadline, f"timed out waiting for {count} lines in {path}"
-        time.sleep(0.1)
+    wait_until(
+        lambda: len(path.read_text().splitlines()) >= count,
+        f"{count} lines in {path}",
+        ignoring=[FileNotFoundError],
+    )
 
 
-def follow_introduction(shell):
+def test_introduction_commands_print_what_page_shows(shell, without_release_build):
     changes = ROOT / "changes.log"
     assert not changes.exists(), f"the introduction would overwrite {changes}"
     executed = []
     try:
         for command, expected in commands("Docs/guides/INTRODUCTION.md"):
             if command == "cat changes.log":
-                # Unlike a reader, this script can get ahead of the watch in the background.
+                # Unlike a reader, this test can get ahead of the watch in the background.
                 wait_for_lines(changes, len(expected.splitlines()))
             shell.run(command, expected)
             executed.append(command)
         assert not changes.exists(), f"file left behind: {changes}"
     finally:
         changes.unlink(missing_ok=True)
-    assert "./cluster.sh kill leader" in executed, executed
-    assert not shell.processes(), shell.processes()
+    assert "./cluster.sh kill leader" in executed
+    assert shell.processes() == {}
+    assert not RELEASE.exists(), "a command made a release build"
 
 
 def expect_build(shell, build):
@@ -141,20 +167,9 @@ def expect_build(shell, build):
     assert (DEBUG_NOTICE in shell.run("./cluster.sh start")) == (build == "debug")
 
 
-@contextlib.contextmanager
-def hidden_release_build():
-    """Removes SwiftPM's link to the release build. The next release build creates it again."""
-    target = RELEASE.readlink() if RELEASE.is_symlink() else None
-    RELEASE.unlink(missing_ok=True)
-    try:
-        yield
-    finally:
-        if target and not RELEASE.is_symlink():
-            RELEASE.symlink_to(target)
-
-
-def move_to_release_build(shell):
+def test_upgrade_moves_cluster_to_release_build(shell, without_release_build):
     shell.run("./cluster.sh start")
+    shell.run('eval "$(./cluster.sh env)"')
     shell.run("""seq -f '{"key":"kept/%g","value":"v"}' 1000 >$ROOST_HOME/keys.jsonl""")
     shell.run("kvctl import $ROOST_HOME/keys.jsonl")
     contents = shell.run("kvctl get -r kept/ -o json")
@@ -179,8 +194,10 @@ def move_to_release_build(shell):
     shell.run("./cluster.sh clean")
 
 
-def interrupt_demo_on_degraded_cluster(shell):
-    shell.run("./cluster.sh start && kvctl put demo/mine kept && ./cluster.sh kill leader")
+def test_interrupted_demo_restores_degraded_cluster(shell):
+    shell.run("./cluster.sh start")
+    shell.run('eval "$(./cluster.sh env)"')
+    shell.run("kvctl put demo/mine kept && ./cluster.sh kill leader")
     log = f"{shell.home}/demo"
     shell.run(
         f"./cluster.sh demo >{log} & "
@@ -190,34 +207,4 @@ def interrupt_demo_on_degraded_cluster(shell):
     shell.run("./cluster.sh chaos --for 1s")
     shell.run("kvctl get demo/mine | grep -x kept")
     shell.run("./cluster.sh clean")
-    assert not shell.processes(), shell.processes()
-
-
-def run_in_new_shell(*checks):
-    with tempfile.TemporaryDirectory() as home:
-        shell = Shell(home)
-        try:
-            for check in checks:
-                check(shell)
-        finally:
-            for pid in [shell.process.pid, *shell.processes()]:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
-
-
-def main():
-    if sys.argv[1:] not in ([], ["--debug-only"]):
-        sys.exit(__doc__)
-    upgrade = [] if sys.argv[1:] else [move_to_release_build]
-    # The pages use fixed ports. Fail instead of writing to another cluster that listens there.
-    for port in range(7401, 7404):
-        socket.create_server(("127.0.0.1", port)).close()
-    # Each page must work in a new shell, without anything that the other has set up.
-    with hidden_release_build():
-        run_in_new_shell(follow_introduction)
-        run_in_new_shell(follow_readme, *upgrade, interrupt_demo_on_degraded_cluster)
-    print("README and introduction: passed")
-
-
-if __name__ == "__main__":
-    main()
+    assert shell.processes() == {}
