@@ -1,6 +1,6 @@
 import RoostRecipes
 
-/// The programs that Tests/Python/scenarios.py compares with those in other languages.
+/// The programs that Tests/System/clients/test_scenarios.py compares with those in other languages.
 enum CommonJob: String {
   case put, hold, register, follow
 

@@ -1,4 +1,4 @@
-"""Runs the examples of Docs/guides/JOBS.md through leader failures, as the user that it names."""
+"""Runs the examples of Docs/guides/JOBS.md and the package's README, as the guide's user."""
 
 import contextlib
 import os
@@ -8,10 +8,14 @@ import socket
 import subprocess
 import sys
 
-import roost
+import pytest
 
-from support import ENVIRONMENT, ROOT, Nodes, wait_until
+from support.node_processes import ROOT, wait_until
+from support.programs import PYTHON_ENVIRONMENT
 
+from .helpers import KVD_FLAGS, connect
+
+pytestmark = pytest.mark.kvd_flags(*KVD_FLAGS)
 PAGE = (ROOT / "Docs/guides/JOBS.md").read_text()
 # The first two run until the test creates a file, or deletes their directory.
 PROGRAMS = {
@@ -32,23 +36,15 @@ EXAMPLE, ASYNCIO_EXAMPLE = blocks((ROOT / "Sources/Clients/Python/README.md").re
 class Host(contextlib.ExitStack):
     """A directory in which one language's examples run."""
 
-    def __init__(self, nodes, options, language):
+    def __init__(self, access, language):
         super().__init__()
-        self.language, self.home = language, nodes.home / language
+        self.language, self.home = language, access.home / language
         self.home.mkdir()
         for name, text in PROGRAMS.items():
             (self.home / name).write_text(f"#!/bin/sh\n{text}\n")
             (self.home / name).chmod(0o755)
         (self.home / "report.py").write_text("import os\ndef run(_): os.system('./report.sh')\n")
-        self.environment = {
-            **ENVIRONMENT,
-            "PATH": f"{nodes.bin_dir}:{os.environ['PATH']}",
-            "ROOST_HOME": self.home,
-            "ROOST_TIMEOUT": "30s",
-            "ROOST_ENDPOINTS": ",".join(nodes.endpoints),
-            "ROOST_TOKEN_FILE": options["token_file"],
-            **{f"ROOST_TLS_{name.upper()}": options[name] for name in ("ca", "certificate", "key")},
-        }
+        self.environment = access.environment | PYTHON_ENVIRONMENT | {"ROOST_TIMEOUT": "30s"}
 
     def start(self, code):
         command = ["sh" if self.language == "sh" else sys.executable, "-c", code]
@@ -80,8 +76,22 @@ class Host(contextlib.ExitStack):
         )
 
 
-def check_jobs(host, nodes, client):
-    cron, register, discover, publish, follow = blocks(PAGE, host.language)
+@pytest.fixture
+def job_access(nodes):
+    return nodes.user_access("jobs", *re.findall(r"`((?:lock|write) \w+/)`", PAGE))
+
+
+@pytest.fixture
+def client(job_access):
+    with connect(job_access) as client:
+        yield client
+
+
+@pytest.mark.setups("plain", "production")
+@pytest.mark.parametrize("language", ["python", "sh"])
+def test_common_jobs_survive_leader_failure(nodes, job_access, client, language, cleanup):
+    host = cleanup.enter_context(Host(job_access, language))
+    cron, register, discover, publish, follow = blocks(PAGE, language)
     (host.home / "new.conf").write_text("first")
     host.run(publish)
     jobs = [host.start(cron) for _ in range(2)]
@@ -116,16 +126,18 @@ def check_jobs(host, nodes, client):
     nodes.wait_until_ready()
 
 
-def check_readme(host, client):
+def test_readme_example_tolerates_clock_skew(job_access, client, cleanup):
     """Runs the package's example on hosts whose clocks are right, ahead, and behind."""
+    host = cleanup.enter_context(Host(job_access, "python"))
     for count, seconds in enumerate((0, 600, -600), 1):
         host.run(SKEW.format(seconds) + EXAMPLE)
         assert int(client.get("config/edits").value) == count
     host.expect("output", "blue")
 
 
-def check_asyncio(host, client):
+def test_readme_asyncio_example(job_access, client, cleanup):
     """Runs the asyncio example with a free lock, and then with one that stays busy."""
+    host = cleanup.enter_context(Host(job_access, "python"))
     host.run(ASYNCIO_EXAMPLE.replace("timeout=5", "timeout=120"))
     assert client.get("config/painted").value == b"again"
     with client.lock("cron/paint", ttl=600):
@@ -133,19 +145,3 @@ def check_asyncio(host, client):
         host.run(ASYNCIO_EXAMPLE)
     host.expect("output", "timed out")
     assert not client.get("services/painter")
-
-
-def run():
-    with Nodes(is_secure=True) as nodes:
-        options = nodes.user_options(*re.findall(r"`((?:lock|write) \w+/)`", PAGE))
-        for language in ("python", "sh"):
-            with (
-                roost.Client(nodes.endpoints, **options) as client,
-                Host(nodes, options, language) as host,
-            ):
-                check_jobs(host, nodes, client)
-                client.transaction(then=map(roost.Op.delete_prefix, ("cron/", "services/")))
-                if language == "python":
-                    check_readme(host, client)
-                    check_asyncio(host, client)
-    return "examples passed"

@@ -7,8 +7,17 @@ import shutil
 import subprocess
 import sys
 
-from support import ENVIRONMENT, Nodes
+import pytest
 
+from support.node_processes import ENVIRONMENT, RoostCluster
+from support.programs import PYTHON_ENVIRONMENT, run
+
+from .helpers import KVD_FLAGS
+
+pytestmark = [
+    pytest.mark.requires("openssl"),
+    pytest.mark.parametrize("program", ["kvctl", "python"]),
+]
 READER = "certificate=reader.pem key=reader.key"
 WRITER = "certificate=writer.pem key=writer.key"
 # The variables, the options, and the resulting user or a part of the error.
@@ -52,7 +61,7 @@ print(client.get(sys.argv[1]).value.decode())
 """
 
 
-class IntermediateNodes(Nodes):
+class IntermediateNodes(RoostCluster):
     def kvctl(self, *arguments):
         if not (self.home / "roost-setup").exists():
             (self.home / "roost-setup").mkdir(0o700)
@@ -66,7 +75,7 @@ class IntermediateNodes(Nodes):
         command += f" -subj /CN={name} -keyout {stem}.key -out {stem}.pem"
         command += f" -addext basicConstraints=critical,CA:{str(is_ca).upper()}"
         command += f" -CA {issuer}.pem -CAkey {issuer}.key" if issuer else ""
-        subprocess.run(command.split(), cwd=self.home, check=True, capture_output=True)
+        run(*command.split(), cwd=self.home)
 
     def concatenate(self, name, *parts):
         (self.home / name).write_text("".join((self.home / part).read_text() for part in parts))
@@ -78,7 +87,7 @@ def prefixed(setting):
 
 def outcome(nodes, program, variables, options, flags=("--timeout", "120s")):
     """Returns the user as which a program acts, or else its last error."""
-    environment = {**ENVIRONMENT, "ROOST_HOME": nodes.home / "profile"}
+    environment = ENVIRONMENT | PYTHON_ENVIRONMENT | {"ROOST_HOME": nodes.home / "profile"}
     for setting in variables.replace("NODE", nodes.endpoints[0]).split():
         name, value = prefixed(setting).split("=")
         environment[f"ROOST_{name.upper()}"] = value
@@ -97,8 +106,9 @@ def outcome(nodes, program, variables, options, flags=("--timeout", "120s")):
     return result.stdout.strip() or result.stderr
 
 
-def run():
-    with IntermediateNodes(1, is_secure=True) as nodes:
+@pytest.fixture(scope="module")
+def cluster():
+    with IntermediateNodes(1, KVD_FLAGS, is_secure=True) as nodes:
         for index, user in enumerate(USERS):
             nodes.kvctl("put", user, user)
             if user != "admin":
@@ -117,11 +127,24 @@ def run():
         nodes.kvctl("cluster", "use", "roost")
         nodes.issue("forged", "admin", "sibling", is_ca=False)
         nodes.concatenate("forged.pem", "forged.pem", "sibling.pem")
-        for program in ("kvctl", "python"):
-            for variables, options, expected in CASES:
-                actual = outcome(nodes, program, variables, options)
-                matches = actual == expected if expected in USERS else expected in actual
-                assert matches, (program, variables, options, actual)
-            actual = outcome(nodes, program, "", "certificate=forged.pem key=forged.key", flags=())
-            assert actual not in USERS, "a sibling CA's certificate was accepted"
-    return "credentials passed"
+        yield nodes
+
+
+def describe(variables, options, _):
+    return f"variables({variables})-options({options})".replace(" ", ",")
+
+
+@pytest.mark.parametrize(
+    "variables, options, expected", CASES, ids=[describe(*case) for case in CASES]
+)
+def test_settings_select_user(cluster, program, variables, options, expected):
+    actual = outcome(cluster, program, variables, options)
+    if expected in USERS:
+        assert actual == expected
+    else:
+        assert expected in actual
+
+
+def test_rejects_certificate_from_sibling_ca(cluster, program):
+    actual = outcome(cluster, program, "", "certificate=forged.pem key=forged.key", flags=())
+    assert actual not in USERS
