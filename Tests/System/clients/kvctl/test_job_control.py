@@ -1,28 +1,20 @@
-"""Tests that kvctl and its command share a terminal with shells, scripts, and pagers.
+"""Tests that kvctl and its command share a terminal with shells, scripts, and pagers."""
 
-The arguments select checks by name, such as `pager`.
-"""
-
-import contextlib
-import fcntl
 import itertools
 import os
-import re
 import select
 import signal
-import struct
-import subprocess
 import sys
-import tempfile
-import termios
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+import pytest
 
-from node_processes import ENVIRONMENT, RoostCluster, wait_until
+from support.node_processes import wait_until
+from support.programs import run
 
-SHELLS = ("bash --norc --noediting", "sh")
+from .terminals import Terminal
+
+pytestmark = pytest.mark.requires("ps")
+SHELLS = {"bash": "bash --norc --noediting", "sh": "sh"}
 SUPERVISORS = ("$LOCK", "$PUT", "$WATCH", "$LOCK $PUT")
 PYTHON = f"#!{sys.executable} -Su\nimport os, signal\n"
 PROGRAMS = {
@@ -72,57 +64,42 @@ ps -o ppid= -p $PPID >kvctl.pid; ask; sleep 600
 }
 
 
-class Shell(contextlib.AbstractContextManager):
+class Shell(Terminal):
     """An interactive shell on its own terminal."""
 
-    def __init__(self, nodes, program):
-        self.nodes, self.output, self.position = nodes, "", 0
-        self.home = Path(tempfile.mkdtemp(dir=nodes.home))
+    def __init__(self, access, home, program):
+        self.output, self.position = "", 0
         for name, text in PROGRAMS.items():
-            (self.home / name).write_text(text)
-            (self.home / name).chmod(0o755)
-        self.terminal, inner = os.openpty()
-        self.resize(80)
-        environment = {
-            "PATH": f"{self.home}:{nodes.bin_dir}:{ENVIRONMENT['PATH']}",
-            "HOME": self.home,
+            (home / name).write_text(text)
+            (home / name).chmod(0o755)
+        self.environment = {
+            **{name: value for name, value in access.environment.items() if "ROOST_" in name},
+            "PATH": f"{home}:{access.environment['PATH']}",
+            "HOME": home,
             "TERM": "xterm",
             "PS1": "prompt:$?:",
-            "ROOST_HOME": nodes.home / "profile",
             "ROOST_TIMEOUT": "2m",
-            "LOCK": f"kvctl lock {self.home.name} --ttl 1h --",
+            "LOCK": f"kvctl lock {home.name} --ttl 1h --",
             "PUT": "kvctl put service up --",
             "WATCH": "kvctl watch config --limit 1 --",
         }
-        self.process = subprocess.Popen(
-            ["env", "--default-signal", "setsid", "--ctty", *program.split(), "-i"],
-            cwd=self.home,
-            env=environment,
-            stdin=inner,
-            stdout=inner,
-            stderr=inner,
-        )
-        os.close(inner)
-        self.expect("prompt:0:")
+        super().__init__([*program.split(), "-i"], home, self.environment)
 
-    def __exit__(self, error_type, *_):
-        if error_type:
-            print(self.process.args, repr(self.output[-1000:]), file=sys.stderr)
-            subprocess.run(["ps", "-o", "pid,pgid,tpgid,stat,args", "-s", str(self.process.pid)])
-        subprocess.run(["pkill", "-KILL", "--session", str(self.process.pid)])
-        self.process.wait()
-        os.close(self.terminal)
-
-    def resize(self, columns):
-        fcntl.ioctl(self.terminal, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
+    def await_free_lock(self):
+        run("kvctl", "lock", self.home.name, "--wait", "2m", "--", "true", env=self.environment)
 
     def expect(self, text):
         def has_arrived():
             if select.select([self.terminal], [], [], 0)[0]:
-                self.output += os.read(self.terminal, 1 << 16).decode(errors="replace")
+                self.output += self.read()
             return text in self.output[self.position :]
 
-        wait_until(has_arrived, repr(text))
+        try:
+            wait_until(has_arrived, repr(text))
+        except OSError:
+            print(repr(self.output[-1000:]))
+            print(run("ps", "-o", "pid,pgid,tpgid,stat,args", "-s", self.process.pid, status=None))
+            raise
         self.position = self.output.index(text, self.position) + len(text)
 
     def type(self, keys, *expected):
@@ -139,24 +116,32 @@ class Shell(contextlib.AbstractContextManager):
         self.type("", "resumed", *expected)
 
 
-def check_pager(shell):
-    for run in SUPERVISORS:
-        shell.type(f"{run} sh -c 'seq 100; await go >&2' | less\n", "awaiting")
+@pytest.fixture(params=SHELLS)
+def shell(request, shared_nodes, tmp_path):
+    with Shell(shared_nodes.access(), tmp_path, SHELLS[request.param]) as shell:
+        shell.expect("prompt:0:")
+        yield shell
+
+
+@pytest.mark.requires("less")
+def test_pager_keeps_terminal(shell):
+    for supervisor in SUPERVISORS:
+        shell.type(f"{supervisor} sh -c 'seq 100; await go >&2' | less\n", "awaiting")
         shell.type("50g", "72")
         # The pager leaves the alternate screen. dash may still report it as stopped.
         shell.type("q", "\x1b[?1049l")
         shell.resume("prompt:")
 
 
-def check_prompts(shell):
+def test_command_prompts_despite_piped_input(shell):
     # In the last one, a parent that catches the signal hides its child's stop.
     commands = ("ask", "password", "sh -c 'trap : TTIN; ask; true'")
-    for run, command in itertools.product(SUPERVISORS, commands):
-        shell.answer(f"echo | {run} {command}", "prompt:0:")
+    for supervisor, command in itertools.product(SUPERVISORS, commands):
+        shell.answer(f"echo | {supervisor} {command}", "prompt:0:")
     shell.answer("output=$(echo | $LOCK ask)", "prompt:0:")
 
 
-def check_terminal_returns(shell):
+def test_terminal_returns_after_command(shell):
     """Checks that a pipeline and a script can read after the command has."""
     shell.answer("sh -c 'echo | $LOCK ask; ask'", "asking")
     shell.type("again\n", "got:again", "prompt:0:")
@@ -165,7 +150,7 @@ def check_terminal_returns(shell):
     shell.resume()
 
 
-def check_ignored_stops(shell):
+def test_command_that_ignores_stops_gets_terminal(shell):
     for command in (
         "$LOCK ignore",
         "$PUT ignore",
@@ -175,42 +160,46 @@ def check_ignored_stops(shell):
         shell.answer(command, "prompt:0:")
 
 
-def check_interrupted_scripts(shell):
-    for script, run, pipe in itertools.product(("sh", "bash"), SUPERVISORS, ("", "echo |")):
-        shell.type(f"{script} -c '{pipe} {run} idle; touch continued'\n", "idling")
+def test_interrupt_ends_calling_script(shell):
+    for script, supervisor, pipe in itertools.product(("sh", "bash"), SUPERVISORS, ("", "echo |")):
+        shell.type(f"{script} -c '{pipe} {supervisor} idle; touch continued'\n", "idling")
         shell.type("\x03", "prompt:130:")
-    for run in ("$LOCK", "kvctl watch config --"):
-        shell.answer(f"""bash -c 'echo | {run} sh -c "ask; idle"; touch continued'""", "idling")
+    for supervisor in ("$LOCK", "kvctl watch config --"):
+        shell.answer(
+            f"""bash -c 'echo | {supervisor} sh -c "ask; idle"; touch continued'""", "idling"
+        )
         shell.type("\x03", "prompt:130:")
     assert not (shell.home / "continued").exists()
 
 
-def check_stranded_command(shell):
+def test_stranded_command_releases_lock(shell):
     """Checks that a lock ends if its command needs the terminal after Ctrl-C ended its caller."""
     for source in ("", "</dev/null"):
         shell.type(f"call $LOCK sh -c 'trap : INT; idle; await go; ask' {source}\n", "idling")
         shell.type("\x03", "prompt:130:")
         shell.resume()
-        shell.nodes.kvctl("lock", shell.home.name, "--wait", "2m", "--", "true")
+        shell.await_free_lock()
 
 
-def check_signals_arrive_once(shell):
-    for columns, (run, pipe) in enumerate(itertools.product(SUPERVISORS, ("", "echo |")), 81):
-        shell.type(f"{pipe} {run} record\n", "[]")
+def test_terminal_signals_arrive_once(shell):
+    for columns, (supervisor, pipe) in enumerate(
+        itertools.product(SUPERVISORS, ("", "echo |")), 81
+    ):
+        shell.type(f"{pipe} {supervisor} record\n", "[]")
         shell.type("\x03", "[SIGINT]")
-        shell.resize(columns)
+        shell.resize(24, columns)
         shell.expect("[SIGINT SIGWINCH]")
         shell.type("\x1c", "[SIGINT SIGWINCH SIGQUIT]", "prompt:")
 
 
-def check_quit_reaches_everyone(shell):
+def test_quit_reaches_command_and_script(shell):
     for pipe in ("", "echo |"):
         command = """$LOCK sh -c "trap : QUIT; record; true" """
         shell.type(f"""sh -c 'trap "exit 7" QUIT; {pipe} {command}; true'\n""", "[]")
         shell.type("\x1c", "[SIGQUIT]", "prompt:7:")
 
 
-def check_suspension(shell):
+def test_suspension_with_ctrl_z(shell):
     for command in ("$LOCK twice", "echo | $LOCK twice", "sh -c '$LOCK twice; true'"):
         shell.answer(command, "asking")
         shell.type("\x1a", "^Z")
@@ -224,17 +213,17 @@ def check_suspension(shell):
     shell.type("\x1a", "^Z")
     shell.resume()
     # dash may report the job as stopped, but its lock must be free.
-    shell.nodes.kvctl("lock", shell.home.name, "--wait", "2m", "--", "true")
+    shell.await_free_lock()
 
 
-def check_background_job(shell):
+def test_background_job_waits_for_terminal(shell):
     shell.type("$LOCK ask &\n", "tried to use the terminal")
     shell.type("echo $((6 * 7))\n", "42", "prompt:0:")
     shell.type("fg\n", "ask")
     shell.type("secret\n", "got:secret", "prompt:0:")
 
 
-def check_interactive_shell(shell):
+def test_interactive_shell_has_job_control(shell):
     for pipe in ("", "| cat"):
         shell.type(f"$LOCK env 'PS1=inner:$?:' bash --norc -i {pipe}\n", "inner:0:")
         for _ in range(3):
@@ -247,7 +236,7 @@ def check_interactive_shell(shell):
         shell.type("exit\n", "prompt:0:")
 
 
-def check_descendants_stop(shell):
+def test_descendants_stop_when_kvctl_is_killed_or_stopped(shell):
     for number in (signal.SIGKILL, signal.SIGSTOP):
         shell.answer("echo | kvctl lock short -- stubborn")
         os.kill(int((shell.home / "kvctl.pid").read_text()), number)
@@ -256,18 +245,5 @@ def check_descendants_stop(shell):
         shell.answer("flock held true; kvctl lock short -- ask", "prompt:0:")
 
 
-def check_no_terminal(shell):
+def test_command_runs_without_terminal(shell):
     shell.type("setsid --wait $LOCK sh -c 'exit 7'\n", "prompt:7:")
-
-
-def main():
-    names = sys.argv[1:] or re.findall(r"\bcheck_(\w+)", " ".join(globals()))
-    with RoostCluster(1, ["--no-busy-poll"]) as nodes:
-        for name, program in itertools.product(names, SHELLS):
-            with Shell(nodes, program) as shell:
-                globals()[f"check_{name}"](shell)
-    print("job control: passed")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,0 +1,1 @@
+"""Tests of kvctl: its terminal, its supervised commands, and its retries."""

@@ -1,0 +1,1 @@
+"""The shell functions on which .ci/run relies."""

@@ -1,0 +1,1 @@
+"""cluster.sh, which runs a cluster on a developer's machine."""
