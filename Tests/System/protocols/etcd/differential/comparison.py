@@ -6,10 +6,11 @@ import itertools
 import queue
 from concurrent.futures import ThreadPoolExecutor
 
-from . import api, differences
-from .api import Error, pb
+from support import etcd_client as api
+from support.etcd_client import Error, pb
+
+from . import differences
 from .gateway import GatewayClient
-from .servers import NODE_COUNT
 
 # The largest message that gRPC clients accept by default.
 MAX_FRAGMENT_SIZE = 4 << 20
@@ -26,7 +27,7 @@ def describe(value, indent=""):
         return [f"{indent}{value}"]
     lines = []
     for field, content in value.ListFields():
-        for element in content if field.label == field.LABEL_REPEATED else [content]:
+        for element in content if field.is_repeated else [content]:
             if field.message_type:
                 lines += [f"{indent}{field.name}:"] + describe(element, indent + "  ")
             elif isinstance(element, bytes) and len(element) > 40:
@@ -136,15 +137,15 @@ class Comparison:
         self.error_count = self.event_count = self.gateway_count = 0
         self.revision = 1
         self.compacted = 0
-        self.readers = [self.open_streams(node) for node in range(NODE_COUNT)]
+        self.readers = [self.open_streams(node) for node in range(len(servers.roost))]
 
     def open_streams(self, node):
         return WatchReader(self.servers.roost[node]), WatchReader(self.servers.etcd)
 
     def choose_node(self, request):
-        """Counts a call, and returns a random node. Two of the three nodes are followers."""
+        """Counts a call, and returns a random node, which may be a follower."""
         self.counts[api.method_of(request)] += 1
-        return self.random.randrange(NODE_COUNT)
+        return self.random.randrange(len(self.servers.roost))
 
     def uses_gateway(self, request):
         """Decides whether a request goes through the JSON gateway of both systems."""
@@ -228,7 +229,7 @@ class Comparison:
         node = self.choose_node(request)
         readers = self.readers[node]
         if (
-            self.servers.options.auth
+            self.servers.uses_auth
             and request.range_end == b"\0"
             and (not self.servers.is_etcd_current)
         ):

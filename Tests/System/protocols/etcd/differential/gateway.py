@@ -5,11 +5,12 @@ import http.client
 import json
 import queue
 import socket
+import ssl
 import threading
 
 import grpc
 
-from .api import TIMEOUT, Error, method_of, pb
+from support.etcd_client import TIMEOUT, Error, method_of, pb
 
 PATHS = {
     "Range": "kv/range",
@@ -50,9 +51,7 @@ def encode(message):
         return base64.b64encode(value).decode() if isinstance(value, bytes) else value
 
     return {
-        json_name(field): [*map(convert, value)]
-        if field.label == field.LABEL_REPEATED
-        else convert(value)
+        json_name(field): [*map(convert, value)] if field.is_repeated else convert(value)
         for field, value in message.ListFields()
     }
 
@@ -63,11 +62,10 @@ def decode(members, message):
     message.SetInParent()
     for name, content in members.items():
         field = fields[name]
-        is_repeated = field.label == field.LABEL_REPEATED
-        for value in content if is_repeated else [content]:
+        for value in content if field.is_repeated else [content]:
             if field.message_type:
                 nested = getattr(message, field.name)
-                decode(value, nested.add() if is_repeated else nested)
+                decode(value, nested.add() if field.is_repeated else nested)
                 continue
             if field.type == field.TYPE_BYTES:
                 value = base64.b64decode(value, validate=True)
@@ -77,7 +75,7 @@ def decode(members, message):
                 assert isinstance(value, str), f"{name} must be a string"
                 # Cluster and member IDs are unsigned.
                 value = (int(value) + (1 << 63)) % (1 << 64) - (1 << 63)
-            if is_repeated:
+            if field.is_repeated:
                 getattr(message, field.name).append(value)
             else:
                 setattr(message, field.name, value)
@@ -108,10 +106,15 @@ class GatewayClient:
 
     def __init__(self, client):
         self.port = client.port
+        self.tls = client.ca and ssl.create_default_context(cafile=client.ca)
         self.headers = {"Authorization": client.metadata[0][1]} if client.metadata else {}
 
     def post(self, request):
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT)
+        address = f"127.0.0.1:{self.port}"
+        if self.tls:
+            connection = http.client.HTTPSConnection(address, timeout=TIMEOUT, context=self.tls)
+        else:
+            connection = http.client.HTTPConnection(address, timeout=TIMEOUT)
         path = f"/v3/{PATHS[method_of(request)]}"
         connection.request("POST", path, json.dumps(encode(request)).encode(), self.headers)
         return connection

@@ -1,15 +1,10 @@
-"""Starts etcd and a three-node Roost cluster on loopback."""
+"""Gives etcd and a Roost cluster the same settings and users, and connects to them."""
 
-import contextlib
-import subprocess
-
-from node_processes import ENVIRONMENT, STABLE_LEADER, EtcdCluster, RoostCluster
-
-from .api import TIMEOUT, Client
+from support.etcd_client import TIMEOUT, Client
+from support.programs import run
 
 # The only keys that the ordinary user may read and write.
 PREFIX = b"app/"
-NODE_COUNT = 3
 # The limits are above Roost's, so that etcd accepts every request that Roost does.
 ETCD_FLAGS = [
     "--max-txn-ops",
@@ -31,33 +26,38 @@ ETCD_FLAGS = [
 
 
 class Servers:
-    """`etcd` and `etcd_admin` are clients. `roost` and `roost_admin` have one client per node."""
+    """`etcd` and `etcd_admin` are clients. `roost` and `roost_admin` have one client per node.
 
-    def __init__(self, options, etcd, roost):
-        self.options = options
+    A serializable read or a new watch depends on what its node has applied, so the clients avoid
+    the load balancer.
+    """
+
+    def __init__(self, etcd, roost, uses_auth):
+        self.uses_auth = uses_auth
         self.etcd_version = etcd.call(0, "maintenance/status")["version"]
         self.is_etcd_current = [*map(int, self.etcd_version.split(".")[:2])] >= [3, 7]
         # As in etcd, only clients may compact the history.
         roost.kvctl("setting", "set", "history-retention", "24h")
         roost.kvctl("setting", "set", "history-size", "4GiB")
-        if options.auth:
+        if uses_auth:
             self.enable_etcd_auth(etcd)
             self.enable_roost_auth(roost)
         else:
             self.etcd = self.etcd_admin = Client(etcd.ports[0])
-            self.roost = self.roost_admin = [Client(port) for port in roost.ports]
+            self.roost = self.roost_admin = self.connect(roost, roost.access())
+
+    @staticmethod
+    def connect(roost, access):
+        return [Client(port, access.user, access.token, access.ca) for port in roost.ports]
+
+    def close(self):
+        for client in self.etcd, self.etcd_admin, *self.roost, *self.roost_admin:
+            client.channel.close()
 
     def enable_etcd_auth(self, etcd):
         def etcdctl(*arguments):
-            command = [
-                "etcdctl",
-                "--endpoints",
-                etcd.endpoints[0],
-                f"--dial-timeout={TIMEOUT}s",
-                f"--command-timeout={TIMEOUT}s",
-                *arguments,
-            ]
-            subprocess.run(command, env=ENVIRONMENT, stdout=subprocess.DEVNULL, check=True)
+            timeouts = f"--dial-timeout={TIMEOUT}s", f"--command-timeout={TIMEOUT}s"
+            run("etcdctl", "--endpoints", etcd.endpoints[0], *timeouts, *arguments, timeout=None)
 
         for user in "root", "app":
             etcdctl("user", "add", f"{user}:secret")
@@ -70,19 +70,5 @@ class Servers:
         )
 
     def enable_roost_auth(self, roost):
-        rules = {"root": "admin", "app": f"write {PREFIX.decode()}"}
-        tokens = {user: roost.add_user(user, rule) for user, rule in rules.items()}
-        roost.enable_auth()
-        self.roost_admin, self.roost = (
-            [Client(port, user, token) for port in roost.ports] for user, token in tokens.items()
-        )
-
-
-@contextlib.contextmanager
-def start_servers(options):
-    flags = [*STABLE_LEADER, *options.kvd_flags.split()]
-    with (
-        EtcdCluster(1, ETCD_FLAGS, options.etcd) as etcd,
-        RoostCluster(NODE_COUNT, flags, options.bin) as roost,
-    ):
-        yield Servers(options, etcd, roost)
+        self.roost_admin = self.connect(roost, roost.user_access("root", "admin"))
+        self.roost = self.connect(roost, roost.user_access("limited", f"write {PREFIX.decode()}"))

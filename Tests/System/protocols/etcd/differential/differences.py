@@ -7,8 +7,9 @@ import collections
 import copy
 import re
 
-from . import api
-from .api import Error, pb
+from support import etcd_client as api
+from support.etcd_client import Error, pb
+
 from .servers import PREFIX
 
 MAX_KEY_SIZE = 8 << 10

@@ -2,8 +2,10 @@
 
 import hashlib
 
-from . import api, differences
-from .api import Error, pb
+from support import etcd_client as api
+from support.etcd_client import Error, pb
+
+from . import differences
 from .comparison import Mismatch, WatchReader
 from .servers import PREFIX
 
@@ -75,7 +77,7 @@ def outline(message):
         return [str(message)]
     lines = set()
     for field, content in message.ListFields():
-        for value in content if field.label == field.LABEL_REPEATED else [content]:
+        for value in content if field.is_repeated else [content]:
             if field.full_name in OPTIONAL_FIELDS:
                 differences.tolerate("maintenance-fields")
             elif field.message_type:

@@ -1,8 +1,10 @@
 """Generates calls from a seed. The choices depend only on the seed and on etcd's responses."""
 
-from . import api, services
+from support import etcd_client as api
+from support.etcd_client import pb
+
 from . import differences as limits
-from .api import pb
+from . import services
 from .servers import PREFIX
 
 KIB, MIB = 1 << 10, 1 << 20
