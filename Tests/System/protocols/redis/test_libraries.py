@@ -1,11 +1,9 @@
-#!/usr/bin/env python3
-"""Runs unmodified Redis lock, semaphore, and rate limiter libraries against three nodes.
+"""Runs unmodified Redis lock, semaphore, and rate limiter libraries.
 
-The clients connect to a follower as a user who may write only one database. Requires the PyPI
-packages in libraries.txt, and PHP with phpredis, Predis, and Symfony's Lock and Semaphore.
+The clients connect to a follower or the load balancer, as a user who may write only one database.
+Each check also runs against a real Redis, which shows that it expects the right behavior.
 """
 
-import argparse
 import concurrent.futures
 import contextlib
 import dataclasses
@@ -13,33 +11,34 @@ import datetime
 import functools
 import json
 import logging
-import re
 import subprocess
-import sys
 import threading
 import time
-import traceback
 import uuid
 from pathlib import Path
 from typing import Callable
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+import pytest
 
-import dramatiq.rate_limits
-import dramatiq.rate_limits.backends
-import limiters
-import limits
-import pottery
-import pyrate_limiter
-import redis
-import redis_lock
-import sherlock
-import throttled
-import tooz.coordination
-import walrus
+from support import resp
+from support.node_processes import RedisServer, wait_until
+from support.prerequisites import require
 
-from node_processes import BIN, STABLE_LEADER, RoostCluster, wait_until
+with contextlib.suppress(ImportError):
+    import dramatiq.rate_limits
+    import dramatiq.rate_limits.backends
+    import limiters
+    import limits
+    import pottery
+    import pyrate_limiter
+    import redis
+    import redis_lock
+    import sherlock
+    import throttled
+    import tooz.coordination
+    import walrus
+
+pytestmark = [pytest.mark.nightly, pytest.mark.python("redis-libraries")]
 
 DATABASE = 3
 CLIENTS = 4
@@ -51,12 +50,17 @@ LIMIT = 10
 class Server:
     """The address of the server under test, and the cleanup for one check's clients."""
 
-    def __init__(self, url):
-        self.url = url
-        self.cleanup = contextlib.ExitStack()
+    def __init__(self, address, cleanup, uses_tls=False):
+        """`address` has the form USER:PASSWORD@HOST:PORT."""
+        self.address, self.cleanup, self.uses_tls = address, cleanup, uses_tls
+        self.url = f"{'rediss' if uses_tls else 'redis'}://{address}/{DATABASE}"
+        # Some libraries log every failed attempt to acquire a lock.
+        logging.disable(logging.ERROR)
+        cleanup.callback(logging.disable, logging.NOTSET)
 
-    def connect(self, kind=redis.Redis, **options):
-        return self.cleanup.enter_context(kind.from_url(self.url, socket_timeout=120, **options))
+    def connect(self, kind=None, **options):
+        client = (kind or redis.Redis).from_url(self.url, socket_timeout=120, **options)
+        return self.cleanup.enter_context(client)
 
 
 def in_parallel(function, arguments):
@@ -88,8 +92,8 @@ def python_redis_lock(server, name, ttl):
 
 
 def tooz_coordinator(server, ttl=LONG_SECONDS):
-    address = server.url.rsplit("/", 1)[0]
-    url = f"{address}?db={DATABASE}&lock_timeout={ttl}&timeout=120"
+    options = f"db={DATABASE}&lock_timeout={ttl}&timeout=120&ssl={server.uses_tls}"
+    url = f"redis://{server.address}?{options}"
     coordinator = tooz.coordination.get_coordinator(url, uuid.uuid4().hex.encode())
     coordinator.start()
     server.cleanup.callback(coordinator.stop)
@@ -120,6 +124,7 @@ def walrus_lock(server, name, ttl):
 
 def symfony(server, name, ttl, driver="phpredis", permits=0):
     """Returns a function that calls a method of a Symfony lock, or semaphore if it has permits."""
+    require("php")
     script = Path(__file__).with_name("symfony.php")
     process = server.cleanup.enter_context(
         subprocess.Popen(
@@ -306,7 +311,7 @@ def check_limiter(make_limiter, server, name):
         window = time.time() // LONG_SECONDS
         clients = [make_limiter(server, f"{name}-{window}", LONG_SECONDS) for _ in range(CLIENTS)]
         allowed = sum(in_parallel(lambda attempt: sum(attempt() for _ in range(LIMIT)), clients))
-    assert allowed == LIMIT, f"allowed {allowed} requests, expected {LIMIT}"
+    assert allowed == LIMIT
 
     attempt = make_limiter(server, f"{name}-short", 1)
     for _ in range(2 * LIMIT + 1):
@@ -318,79 +323,59 @@ def make_checks():
         return functools.partial(kind, functools.partial(make, **options))
 
     checks = {
-        "redis-py lock, RESP2": check(check_lock, redis_py_lock, protocol=2),
-        "redis-py lock, RESP3": check(check_lock, redis_py_lock, protocol=3),
+        "redis-py-lock-resp2": check(check_lock, redis_py_lock, protocol=2),
+        "redis-py-lock-resp3": check(check_lock, redis_py_lock, protocol=3),
         "python-redis-lock": check(check_lock, python_redis_lock),
-        "tooz lock": check(check_lock, tooz_lock),
-        "tooz group": check_tooz_group,
-        "Symfony Lock, phpredis": check(check_lock, symfony_lock, driver="phpredis"),
-        "Symfony Lock, Predis": check(check_lock, symfony_lock, driver="predis"),
-        "Symfony Lock, shared": check_symfony_shared_lock,
-        "Symfony Semaphore, one permit": check(check_lock, symfony_semaphore),
-        "Symfony Semaphore, two permits": check_symfony_permits,
-        "Pottery Redlock": check(check_lock, pottery_lock),
-        "Sherlock": check(check_lock, sherlock_lock),
-        "Walrus lock": check(check_lock, walrus_lock),
-        "PyrateLimiter": check(check_limiter, pyrate_limiter_bucket),
-        "Dramatiq bucket": check(check_limiter, dramatiq_limiter),
-        "redis-rate-limiters token bucket": check(check_limiter, limiters_token_bucket),
-        "redis-rate-limiters semaphore": check_limiters_semaphore,
+        "tooz-lock": check(check_lock, tooz_lock),
+        "tooz-group": check_tooz_group,
+        "symfony-lock-phpredis": check(check_lock, symfony_lock, driver="phpredis"),
+        "symfony-lock-predis": check(check_lock, symfony_lock, driver="predis"),
+        "symfony-lock-shared": check_symfony_shared_lock,
+        "symfony-semaphore-one-permit": check(check_lock, symfony_semaphore),
+        "symfony-semaphore-two-permits": check_symfony_permits,
+        "pottery-redlock": check(check_lock, pottery_lock),
+        "sherlock": check(check_lock, sherlock_lock),
+        "walrus-lock": check(check_lock, walrus_lock),
+        "pyratelimiter": check(check_limiter, pyrate_limiter_bucket),
+        "dramatiq-bucket": check(check_limiter, dramatiq_limiter),
+        "redis-rate-limiters-token-bucket": check(check_limiter, limiters_token_bucket),
+        "redis-rate-limiters-semaphore": check_limiters_semaphore,
     }
     for strategy in ("fixed-window", "moving-window", "sliding-window-counter"):
-        checks[f"limits {strategy}"] = check(check_limiter, limits_limiter, strategy=strategy)
+        checks[f"limits-{strategy}"] = check(check_limiter, limits_limiter, strategy=strategy)
     for strategy in ("fixed_window", "sliding_window", "token_bucket", "leaking_bucket", "gcra"):
-        checks[f"throttled-py {strategy}"] = check(
+        checks[f"throttled-py-{strategy}"] = check(
             check_limiter, throttled_limiter, strategy=strategy
         )
     return checks
 
 
-def run_checks(url, pattern):
-    """Runs the checks whose titles match, and returns whether all of them passed."""
-    checks = {title: check for title, check in make_checks().items() if re.search(pattern, title)}
-    assert checks, f"no check matches '{pattern}'"
-    failure_count = 0
-    for title, check in checks.items():
-        server = Server(url)
-        try:
-            with server.cleanup:
-                check(server, uuid.uuid4().hex)
-            print(f"ok: {title}", flush=True)
-        except Exception:
-            failure_count += 1
-            print(f"FAILED: {title}\n{traceback.format_exc()}", flush=True)
-    return failure_count == 0
+CHECKS = make_checks()
+each_check = pytest.mark.parametrize("check", CHECKS.values(), ids=CHECKS)
 
 
-def follower_url(nodes):
-    """Enables auth, and returns a follower's URL for a user who may write only one database."""
-    token = nodes.add_user("app", f"write redis/{DATABASE}/")
-    nodes.enable_auth()
-    urls = [f"redis://app:{token}@{endpoint}/{DATABASE}" for endpoint in nodes.endpoints]
-    try:
-        redis.Redis.from_url(urls[0].rsplit("/", 1)[0]).get("key")
-    except redis.exceptions.NoPermissionError:
-        return urls[nodes.leader() - 1]
-    raise AssertionError("the user can read another database")
+@pytest.fixture
+def user(nodes):
+    """The access of a user who may write only one database."""
+    access = nodes.access(nodes.follower())
+    return nodes.user_access("limited", f"write redis/{DATABASE}/", like=access)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--bin", default=BIN, help="directory with kvd, kvctl")
-    parser.add_argument("--only", default="", help="run the checks that match this pattern")
-    parser.add_argument(
-        "--redis",
-        metavar="USER:PASSWORD@HOST:PORT",
-        help="validate the checks against this Redis server instead",
-    )
-    options = parser.parse_args()
-    # Some libraries log every failed attempt to acquire a lock.
-    logging.disable(logging.ERROR)
-    if options.redis:
-        return run_checks(f"redis://{options.redis}/{DATABASE}", options.only)
-    with RoostCluster(3, STABLE_LEADER, options.bin) as nodes:
-        return run_checks(follower_url(nodes), options.only)
+@each_check
+def test_library_works(user, check, cleanup, monkeypatch):
+    if user.ca:
+        # OpenSSL reads this variable, so it applies to all of the libraries.
+        monkeypatch.setenv("SSL_CERT_FILE", str(user.ca))
+    server = Server(f"{user.user}:{user.token}@{user.endpoint}", cleanup, bool(user.ca))
+    with pytest.raises(redis.exceptions.NoPermissionError):
+        redis.Redis.from_url(server.url.rsplit("/", 1)[0]).get("key")
+    check(server, uuid.uuid4().hex)
 
 
-if __name__ == "__main__":
-    sys.exit(0 if main() else 1)
+@pytest.mark.requires("redis-server")
+@each_check
+def test_library_works_on_real_redis(check, cleanup):
+    real = cleanup.enter_context(RedisServer())
+    with contextlib.closing(resp.Connection(real.port)) as client:
+        client.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all")
+    check(Server(f"app:secret@{real.endpoints[0]}", cleanup), uuid.uuid4().hex)

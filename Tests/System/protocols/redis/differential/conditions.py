@@ -15,12 +15,12 @@ REDIS += [f"DELEX k {rest}" for rest in ("", "IFEQ a", "ifne a", "IFEQ", "NX a",
 VALKEY = ["DELIFEQ k", "DELIFEQ k a", "DELIFEQ k a b", "SET k new IFEQ a", "SET k new IFEQ a GET"]
 
 
-def run_conditions(comparison, servers, port, commands):
+def run_conditions(comparison, servers, commands):
     """Runs each command on each kind of key, alone and in a script."""
     comparison.begin_round("conditions")
-    pair = Pair(comparison, port, servers.follower_port)
+    pair = Pair(comparison, servers, servers.follower_port)
     if servers.login:
-        pair.roost.call("AUTH", *servers.login)
+        pair.run(call("AUTH", *servers.login))
     pair.roost.call("DEL", "k")
     for state, command in itertools.product(STATES, commands):
         words = command.split()

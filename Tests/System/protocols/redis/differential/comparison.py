@@ -5,7 +5,7 @@ import re
 import time
 from typing import NamedTuple
 
-from resp import Connection, encode
+from support.resp import Connection, encode
 
 from . import differences
 from .differences import name_of
@@ -94,9 +94,10 @@ class Comparison:
 class Pair:
     """A connection to Redis and one to Roost, which receive the same commands."""
 
-    def __init__(self, comparison, redis_port, roost_port):
+    def __init__(self, comparison, servers, roost_port):
         self.comparison = comparison
-        self.redis, self.roost = Connection(redis_port), Connection(roost_port)
+        self.redis = Connection(servers.redis_port)
+        self.roost = Connection(roost_port, tls=servers.tls)
 
     def close(self):
         self.redis.close()

@@ -8,7 +8,7 @@ import functools
 import re
 import time
 
-from resp import encode
+from support.resp import encode
 
 PAST_TIMESTAMP = 1000
 EXPIRATION = "EX seconds|PX milliseconds|EXAT timestamp|PXAT mstimestamp"

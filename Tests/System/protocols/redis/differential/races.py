@@ -2,7 +2,7 @@
 
 import itertools
 
-from resp import Connection
+from support.resp import Connection
 
 from .workload import RUN_ALL
 
@@ -123,8 +123,8 @@ def outcome(connections, setup, actions, groups):
 def run_races(comparison, servers, random):
     values = itertools.count(100, 100)
 
-    def connect(port):
-        connection = Connection(port)
+    def connect(port, tls=None):
+        connection = Connection(port, tls=tls)
         if servers.login:
             connection.call("AUTH", *servers.login)
         return connection
@@ -140,7 +140,8 @@ def run_races(comparison, servers, random):
 
     clients = range(CLIENT_COUNT)
     redis = [connect(servers.redis_port) for _ in clients]
-    roost = [connect(random.choice((servers.follower_port, servers.other_port))) for _ in clients]
+    ports = servers.follower_port, servers.other_port
+    roost = [connect(random.choice(ports), servers.tls) for _ in clients]
     for _ in range(RACES_PER_ROUND):
         setup = [["FLUSHDB"], *draw(WRITES, 0, 6)]
         actions = [Action(random, draw) for _ in clients]

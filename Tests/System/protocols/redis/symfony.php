@@ -1,6 +1,6 @@
 <?php
 // Calls the methods named on standard input on one Symfony lock or semaphore, for
-// libraries.py, and prints each result as JSON.
+// test_libraries.py, and prints each result as JSON.
 
 use Symfony\Component\Lock;
 use Symfony\Component\Semaphore;
@@ -15,7 +15,8 @@ if ($driver === 'predis') {
 } else {
     $parts = parse_url($url);
     $client = new Redis();
-    $client->connect($parts['host'], $parts['port']);
+    $transport = $parts['scheme'] === 'rediss' ? 'tls' : 'tcp';
+    $client->connect("$transport://{$parts['host']}", $parts['port']);
     $client->auth([$parts['user'], $parts['pass']]);
     $client->select((int) substr($parts['path'], 1));
 }

@@ -83,7 +83,7 @@ class Round:
                 pair.close()
 
     def connect(self, roost_port):
-        pair = Pair(self.comparison, self.servers.redis_port, roost_port)
+        pair = Pair(self.comparison, self.servers, roost_port)
         self.pairs.append(pair)
         self.log_in(pair)
         return pair

@@ -1,43 +1,44 @@
-#!/usr/bin/env python3
 """Checks that redis-py's locks stay exclusive while nodes are killed or partitioned.
 
 The clients find the cluster through Sentinel discovery, as a user who may write only one prefix.
-Requires the PyPI package `redis`.
+Discovery returns the members' addresses, so it bypasses any load balancer.
 """
 
-import argparse
 import concurrent.futures
 import contextlib
-import select
-import socket
-import sys
 import threading
 import time
 import uuid
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+import pytest
 
-import redis
+from support import resp
+from support.node_processes import wait_until
 
-from node_processes import BIN, RoostCluster, free_port, wait_until
+with contextlib.suppress(ImportError):
+    import redis
+
+pytestmark = [
+    pytest.mark.requires(modules=["redis"]),
+    pytest.mark.setups("plain", "production"),
+    pytest.mark.kvd_flags("--no-busy-poll"),
+]
 
 # Long enough that no lock expires during the test, so every loss of a lock is a failure.
 LOCK_SECONDS = 3600
-UNAVAILABLE = (redis.ConnectionError, redis.TimeoutError)
 # A node is busy while it catches up after a restart or a partition.
 TRANSIENT_ERRORS = ("outcome unknown", "quorum", "not in contact", "node is busy")
 
 
 def retry(operation):
     """Repeats an operation until a node answers it, and returns its result."""
+    unavailable = redis.ConnectionError, redis.TimeoutError
     deadline = time.monotonic() + 120
     while True:
         try:
             return operation()
-        except (*UNAVAILABLE, redis.ResponseError) as error:
-            is_transient = isinstance(error, UNAVAILABLE) or any(
+        except (*unavailable, redis.ResponseError) as error:
+            is_transient = isinstance(error, unavailable) or any(
                 text in str(error) for text in TRANSIENT_ERRORS
             )
             if not is_transient or time.monotonic() > deadline:
@@ -45,62 +46,14 @@ def retry(operation):
             time.sleep(0.05)
 
 
-class PartitionableCluster(RoostCluster):
-    """Three nodes behind proxies, which can drop one node's traffic with the other members.
-
-    Clients use the same proxies and are never affected. This needs no privileges.
-    """
-
-    # The start of a native Hello, and the position of its sender's ID, which is 0 for a client.
-    MAGIC, SENDER = b"\x89", slice(24, 32)
-
-    def __init__(self, flags, bin_dir):
-        super().__init__(3, flags, bin_dir)
-        self.backends = [free_port() for _ in self.ports]
-        self.isolated = None
-        for index, port in enumerate(self.ports):
-            listener = socket.create_server(("127.0.0.1", port))
-            threading.Thread(target=self.accept, args=(listener, index), daemon=True).start()
-
-    def command(self, index):
-        return [*super().command(index), "--listen", f"127.0.0.1:{self.backends[index]}"]
-
-    def accept(self, listener, index):
-        while True:
-            arguments = listener.accept()[0], index
-            threading.Thread(target=self.relay, args=arguments, daemon=True).start()
-
-    def relay(self, client, index):
-        with (
-            client,
-            contextlib.suppress(OSError),
-            socket.create_connection(("127.0.0.1", self.backends[index])) as server,
-        ):
-            members = ()
-            if client.recv(1, socket.MSG_PEEK) == self.MAGIC:
-                hello = client.recv(self.SENDER.stop, socket.MSG_WAITALL)
-                server.sendall(hello)
-                if sender := int.from_bytes(hello[self.SENDER], "little"):
-                    members = index, sender - 1
-            peers = {client: server, server: client}
-            for end in peers:
-                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while True:
-                for source in select.select(list(peers), [], [])[0]:
-                    # Like TCP, deliver the data once the partition has healed.
-                    while self.isolated in members:
-                        time.sleep(0.05)
-                    if not (data := source.recv(1 << 16)):
-                        return
-                    peers[source].sendall(data)
-
-
-class Test:
+class Clients:
     def __init__(self, nodes):
         self.nodes = nodes
         self.addresses = [("127.0.0.1", port) for port in nodes.ports]
-        self.login = {"username": "app", "password": nodes.add_user("app", "write redis/0/locks:")}
-        nodes.enable_auth()
+        self.user = nodes.user_access("limited", "write redis/0/locks:")
+        self.login = {"username": self.user.user, "password": self.user.token}
+        if self.user.ca:
+            self.login |= {"ssl": True, "ssl_ca_certs": str(self.user.ca)}
         self.critical_section = threading.Lock()
         self.is_done = threading.Event()
         self.acquisitions = [0] * 4
@@ -174,7 +127,6 @@ class Test:
 
         self.nodes.start(victim)
         retry(lambda: redis.Redis(*self.addresses[victim], **self.login).get(held.name))
-        return was_leader
 
     def partition_leader(self, workers):
         """Cuts off the node that a lock's holder is connected to, which the client must leave."""
@@ -184,69 +136,64 @@ class Test:
         held.local.token = b"holder"
         retry(lambda: client.set(held.name, held.local.token, ex=LOCK_SECONDS))
         victim = self.addresses.index(client.connection_pool.master_address)
-        bystander = socket.create_connection(self.addresses[victim], 120)
-        replies = bystander.makefile("rb")
-        bystander.sendall(f"AUTH {self.login['password']}\r\n".encode())
-        assert replies.readline() == b"+OK\r\n"
+        bystander = resp.Connection(self.nodes.ports[victim], tls=self.user.tls)
+        bystander.send([["AUTH", self.user.token]])
+        assert bystander.read() == ("+", b"OK")
 
-        self.nodes.isolated = victim
-        assert retry(held.reacquire)
-        assert client.connection_pool.master_address != self.addresses[victim]
-        self.await_progress(workers)
-        with bystander, replies:
-            bystander.sendall(f"GET {held.name}\r\n".encode())
+        with contextlib.closing(bystander), self.nodes.partitioning(victim):
+            # A node reads its fault file every 20 ms, so it has done so once it answers this probe.
+            time.sleep(0.05)
+            self.nodes.direct_access(victim).request("GET", "/livez")
+            assert retry(held.reacquire)
+            assert client.connection_pool.master_address != self.addresses[victim]
+            self.await_progress(workers)
+            bystander.send([["GET", held.name]])
             # This returns only once the node has closed the connection.
-            assert replies.read().startswith(b"-CLUSTERDOWN")
-        # A new client must get past the partitioned node, where it can't even log in.
-        newcomer = self.sentinel(2)
-        newcomer.sentinels.insert(0, newcomer.sentinels.pop(victim))
-        assert retry(lambda: newcomer.discover_master("roost")) != self.addresses[victim]
+            assert bystander.input.read().startswith(b"-CLUSTERDOWN")
+            # A new client must get past the partitioned node, where it can't even log in.
+            newcomer = self.sentinel(2)
+            newcomer.sentinels.insert(0, newcomer.sentinels.pop(victim))
+            assert retry(lambda: newcomer.discover_master("roost")) != self.addresses[victim]
 
-        self.nodes.isolated = None
         healed = redis.Redis(*self.addresses[victim], **self.login)
         assert retry(lambda: healed.get(held.name)) == held.local.token
 
-    def run(self):
+    @contextlib.contextmanager
+    def contending(self):
+        """Runs the workers that compete for a lock, and yields their futures."""
         with concurrent.futures.ThreadPoolExecutor(len(self.acquisitions)) as pool:
             workers = [pool.submit(self.contend, index) for index in range(len(self.acquisitions))]
             try:
                 self.await_progress(workers)
-                remaining, leader_kills = {0, 1, 2}, 0
-                while remaining:
-                    leader = self.leader()
-                    victim = leader if leader in remaining else min(remaining)
-                    remaining.remove(victim)
-                    leader_kills += self.kill_and_restart(victim, workers, 2 + len(remaining) % 2)
-                self.partition_leader(workers)
+                yield workers
             finally:
                 self.is_done.set()
             for worker in workers:
                 worker.result()
-        print(
-            f"redis/sentinel.py: {sum(self.acquisitions)} exclusive acquisitions while 3 nodes "
-            f"were killed, {leader_kills} of them as the leader, and 1 was partitioned"
-        )
-
-    def check_minority(self):
-        """Checks that a node without a quorum names no master, even if it was the leader."""
-        leader = self.leader()
-        survivor = redis.Redis(*self.addresses[leader], **self.login)
-        assert survivor.ping()
-        for index in {0, 1, 2} - {leader}:
-            self.nodes.kill(index)
-        assert not survivor.execute_command("SENTINEL MASTERS")
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "--bin", type=Path, default=BIN, help="directory that contains kvd and kvctl"
-    )
-    with PartitionableCluster(["--no-busy-poll"], parser.parse_args().bin) as nodes:
-        test = Test(nodes)
-        test.run()
-        test.check_minority()
+def test_sentinel_locks_stay_exclusive_while_each_node_is_killed(nodes):
+    clients = Clients(nodes)
+    with clients.contending() as workers:
+        remaining = {0, 1, 2}
+        while remaining:
+            leader = clients.leader()
+            victim = leader if leader in remaining else min(remaining)
+            remaining.remove(victim)
+            clients.kill_and_restart(victim, workers, 2 + len(remaining) % 2)
 
 
-if __name__ == "__main__":
-    main()
+def test_sentinel_locks_stay_exclusive_while_leader_is_partitioned(nodes):
+    clients = Clients(nodes)
+    with clients.contending() as workers:
+        clients.partition_leader(workers)
+
+
+def test_sentinel_names_no_master_on_leader_without_quorum(nodes):
+    clients = Clients(nodes)
+    leader = clients.leader()
+    survivor = redis.Redis(*clients.addresses[leader], **clients.login)
+    assert survivor.ping()
+    for index in {0, 1, 2} - {leader}:
+        nodes.kill(index)
+    assert not survivor.execute_command("SENTINEL MASTERS")

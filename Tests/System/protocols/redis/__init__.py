@@ -1,0 +1,1 @@
+"""The Redis protocol, with its clients and a real Redis."""
