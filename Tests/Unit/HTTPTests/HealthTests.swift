@@ -126,7 +126,8 @@ import Testing
     let metrics = server.sendRequest("GET /metrics").body
     #expect(try Self.runPromtool("check", "metrics", input: metrics) == "")
     #expect(try Self.runPromtool("check", "rules", "Docs/deploy/alerts.yml") == "")
-    #expect(try Self.runPromtool("test", "rules", "Tests/Interop/deploy/alerts_test.yml") == "")
+    let alertTests = "Tests/System/operations/deploy/alerts_test.yml"
+    #expect(try Self.runPromtool("test", "rules", alertTests) == "")
   }
 
   // Invariants: K2.

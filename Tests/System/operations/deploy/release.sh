@@ -1,10 +1,8 @@
 #!/usr/bin/env bash
 # Tags a copy of the release scripts, runs them with prebuilt binaries, and checks the artifacts.
-# usage: Tests/Interop/deploy/release.sh BIN_DIR
+# test_release.py runs this, with the absolute path of the binaries in ROOST_BIN_DIR.
 set -euo pipefail
-ROOST_BIN_DIR=$(realpath "$1")
-export ROOST_BIN_DIR
-cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../../../.."
 
 work_dir=$(mktemp -d)
 trap 'rm -rf "$work_dir"' EXIT
@@ -52,4 +50,3 @@ for program in kvd kvctl; do
 done
 [[ -f roost-$version/LICENSE ]] || fail "the source archive is incomplete"
 ! grep -r uncommitted --include=alerts.yml . || fail "the release has uncommitted changes"
-echo "release artifacts are valid"

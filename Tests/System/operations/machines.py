@@ -11,12 +11,15 @@ import shlex
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[3]
+import pytest
+
+from support.node_processes import BIN
+from support.prerequisites import require, require_installed
+
 CGROUPS = Path("/sys/fs/cgroup")
 TEST_ADDRESS = "10.0.4.1"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
@@ -34,8 +37,8 @@ def run(*command, check=True, timeout=600, **options):
     return result
 
 
-def wait_until(description, condition, timeout=300):
-    """Polls `condition` and returns its first true result."""
+def eventually(description, condition, timeout=300):
+    """Polls a condition that is costly to check, and returns its first true result."""
     deadline = time.monotonic() + timeout
     while not (result := condition()):
         assert time.monotonic() < deadline, f"timed out waiting until {description}"
@@ -47,49 +50,27 @@ def step(title):
     print(f"{time.strftime('%T')} {title}", flush=True)
 
 
-def isolate(keeps_network=False):
-    """Restarts this script in new namespaces, so that its mounts and processes end with it."""
-    if os.geteuid() != 0:
-        sys.exit("error: this test needs root to create namespaces")
-    if os.environ.get("ROOST_TEST_ISOLATED"):
-        # A background job inherits an ignored SIGINT.
-        for number in (signal.SIGINT, signal.SIGTERM):
-            signal.signal(number, signal.default_int_handler)
-        return
-    os.environ["ROOST_TEST_ISOLATED"] = "1"
+def isolated(keeps_network=False):
+    """Returns a marker that runs a test in new namespaces, so its mounts and processes end too."""
+    flags = ["--mount", "--cgroup", "--pid", "--fork", "--kill-child", "--mount-proc"]
     network = [] if keeps_network else ["--net"]
     # The shell is PID 1, and reaps the processes of stopped containers.
-    os.execvp(
-        "unshare",
-        [
-            "unshare",
-            "--mount",
-            *network,
-            "--cgroup",
-            "--pid",
-            "--fork",
-            "--kill-child",
-            "--mount-proc",
-            "bash",
-            "-c",
-            '"$@"; exit',
-            "init",
-            sys.executable,
-            "-B",
-            *sys.argv,
-        ],
-    )
+    return pytest.mark.unshare(*flags, *network, "bash", "-c", '"$@"; exit', "init")
 
 
 class Network:
-    """A context manager for a bridge that connects this process to the named hosts."""
+    """A context manager for a bridge that connects this process to the named hosts.
 
-    def __init__(self, base, names, bin_dir):
-        self.base = Path(base).resolve()
+    `system` names the root file system that `.ci/run` has installed. The test must be `isolated`.
+    """
+
+    def __init__(self, system, names):
+        require("systemd-nspawn", "ip", "pgrep")
+        self.base = require_installed(system).resolve()
         self.addresses = {name: f"10.0.4.{index}" for index, name in enumerate(names, 10)}
         self.containers = []
         # Development builds load the Swift runtime from the toolchain.
-        libraries = run("ldd", Path(bin_dir, "kvd")).stdout
+        libraries = run("ldd", BIN / "kvd").stdout
         self.swift_runtime = re.findall(r"=> (\S+)/libswiftCore\.so", libraries)
 
     def __enter__(self):
@@ -236,7 +217,7 @@ class Container:
             state = self.shell("systemctl is-system-running", check=False).stdout.strip()
             return state in ("running", "degraded")
 
-        wait_until(f"{self.name} has booted", has_booted)
+        eventually(f"{self.name} has booted", has_booted)
 
     def shell(self, script, **options):
         """Runs a script as root in its home directory, stopping at the first failure."""

@@ -1,27 +1,27 @@
-#!/usr/bin/env python3
-"""Follows Docs/operations/CONTAINERS.md with a real Kubernetes control plane, but no kubelet.
+"""Follows Docs/operations/CONTAINERS.md with a real Kubernetes control plane, but no kubelet."""
 
-usage: containers.py DEBIAN_ROOT BIN_DIR
-
-DEBIAN_ROOT is the root file system that `.ci/run deploy` creates. Needs root, systemd-nspawn,
-PyYAML, and etcd, kube-apiserver, kube-controller-manager, and kubectl in PATH.
-"""
-
+import contextlib
 import json
 import os
 import shlex
 import shutil
 import ssl
 import subprocess
-import sys
 import time
 
-import yaml
+import pytest
 
-from guide import read_sections, run_blocks
-from kubelet import Image, Kubelet, Workload, is_ready
-from machines import ROOT, TEST_ADDRESS, Network, isolate, run, step, wait_until
-from writer import Writer, request, tls_context
+from support.node_processes import BIN, ROOT
+
+from ..machines import TEST_ADDRESS, Network, eventually, isolated, run, step
+from .guide import read_sections, run_blocks
+from .kubelet import Image, Kubelet, Workload, is_ready
+from .writer import Writer, request, tls_context
+
+with contextlib.suppress(ImportError):
+    import yaml
+
+pytestmark = [pytest.mark.nightly, pytest.mark.root, isolated()]
 
 PODS = ["roost-0", "roost-1", "roost-2"]
 HOSTS = [f"{pod}.roost.roost.svc" for pod in PODS]
@@ -59,7 +59,7 @@ class Walkthrough:
         (self.home / "Docs").symlink_to(ROOT / "Docs")
         self.setup_dir = self.home / "roost-setup"
         self.environment = {
-            "PATH": f"{image.bin_dir}:{os.environ['PATH']}",
+            "PATH": f"{BIN}:{os.environ['PATH']}",
             "HOME": self.home,
             "EXEC_DIR": network.directory,
             "IMAGE": "roost:old",
@@ -85,16 +85,16 @@ class Walkthrough:
         shutil.copy(backup, self.home / "restore.roost")
 
     def replace_a_member(self, blocks):
-        wait_until("a pod can be evicted", lambda: self.can_evict("roost-0"))
+        eventually("a pod can be evicted", lambda: self.can_evict("roost-0"))
         with self.kubelet.lock:
             self.kubelet.delete_pod(json.loads(self.kubectl("get", "pod", "roost-2", "-o", "json")))
             shutil.rmtree(self.kubelet.claim_dir("data-roost-2"))
-        wait_until("roost-2 is live", lambda: self.kubelet.is_live.get("roost-2"))
-        wait_until("evictions are blocked", lambda: not self.can_evict("roost-0"))
+        eventually("roost-2 is live", lambda: self.kubelet.is_live.get("roost-2"))
+        eventually("evictions are blocked", lambda: not self.can_evict("roost-0"))
         self.writer.wait_for_progress()
         assert not is_ready(json.loads(self.kubectl("get", "pod", "roost-2", "-o", "json")))
         self.follow(blocks)
-        wait_until("a pod can be evicted", lambda: self.can_evict("roost-0"))
+        eventually("a pod can be evicted", lambda: self.can_evict("roost-0"))
 
     def rotate_certificates(self, blocks):
         path = self.setup_dir / "hosts/all/node.pem"
@@ -102,7 +102,7 @@ class Walkthrough:
         self.follow(blocks)
         assert path.read_text() != old
         for host in HOSTS:
-            wait_until(
+            eventually(
                 f"{host} serves the new certificate",
                 lambda: ssl.get_server_certificate((host, 7401)) == path.read_text(),
             )
@@ -122,7 +122,7 @@ class Walkthrough:
         assert len(list(self.kubelet.claim_dir("roost-backups").rglob("*.roost"))) == 2
 
     def check_pods_wait(self):
-        wait_until("all pods are live", lambda: all(map(self.kubelet.is_live.get, PODS)))
+        eventually("all pods are live", lambda: all(map(self.kubelet.is_live.get, PODS)))
         for host in HOSTS:
             assert request(host, tls_context(self.setup_dir), "GET", "/readyz")[0] == 503
 
@@ -147,7 +147,7 @@ class Walkthrough:
             "--service-account-key-file=accounts.key",
             "--service-account-signing-key-file=accounts.key",
         )
-        wait_until(
+        eventually(
             "the API server is ready",
             lambda: self.kubectl("get", "--raw", "/readyz", check=False) == "ok",
         )
@@ -190,7 +190,8 @@ class Walkthrough:
         return missing
 
 
-def check_compose(network, image):
+def check_compose(network):
+    image = Image()
     services = yaml.safe_load((ROOT / "Docs/deploy/compose.yaml").read_text())["services"]
     assert sum("build" in service for service in services.values()) == 1
     network.publish({name: network.addresses[name] for name in services})
@@ -205,17 +206,17 @@ def check_compose(network, image):
         workload.launch(command, {path: (directory, True)})
         workloads.append((workload, service["healthcheck"]["test"][1:]))
     first = workloads[0][0]
-    wait_until(f"{first.name} is listening", (network.directory / "data-1/admin.socket").exists)
+    eventually(f"{first.name} is listening", (network.directory / "data-1/admin.socket").exists)
     first.execute(*first.launcher, "kvctl", "init", "--timeout", "1m")
     for workload, health_check in workloads:
-        wait_until(
+        eventually(
             f"{workload.name} is healthy",
             lambda: not workload.execute(*workload.launcher, *health_check, check=False).returncode,
         )
     # Published ports reach the container's address, not its loopback interface.
     endpoints = ",".join(network.addresses[name] for name in services)
     run(
-        f"{image.bin_dir}/kvctl",
+        BIN / "kvctl",
         "put",
         "a",
         "1",
@@ -225,20 +226,18 @@ def check_compose(network, image):
         "1m",
         env={"HOME": network.directory},
     )
-    for workload, _ in workloads:
-        workload.kill()
 
 
-def main():
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    isolate()
-    base, bin_dir = map(os.path.abspath, sys.argv[1:])
-    image = Image(bin_dir)
-    with Network(base, [*PODS, "roost-3", "job"], bin_dir) as network:
-        step("Docker Compose")
-        check_compose(network, image)
-        walkthrough = Walkthrough(network, image)
+@pytest.mark.requires(modules=["yaml"])
+def test_compose_file():
+    with Network("debian", [*PODS[1:], "roost-3"]) as network:
+        check_compose(network)
+
+
+@pytest.mark.requires("etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "openssl")
+def test_kubernetes_guide():
+    with Network("debian", [*PODS, "job"]) as network:
+        walkthrough = Walkthrough(network, Image())
         try:
             for title, blocks in read_sections("CONTAINERS.md").items():
                 step(title)
@@ -246,8 +245,3 @@ def main():
                 walkthrough.check_writes()
         finally:
             walkthrough.kubelet.stop()
-        step(f"passed with {len(walkthrough.writer.writes)} acknowledged writes")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,27 +1,22 @@
-#!/usr/bin/env python3
-"""Follows Docs/operations/OPERATING.md in order, on containers that run systemd.
-
-usage: operations.py DEBIAN_ROOT BIN_DIR
-
-DEBIAN_ROOT is the root file system that `.ci/run deploy` creates. Needs root, systemd-nspawn,
-Chromium, and certutil.
-"""
+"""Follows Docs/operations/OPERATING.md in order, on containers that run systemd."""
 
 import json
 import math
-import os
 import re
 import shutil
 import ssl
-import sys
 import time
 
-from guide import read_sections, run_blocks
-from machines import PATH, ROOT, Machine, Network, isolate, run, step, wait_until
-from writer import Writer, request, tls_context
+import pytest
 
-sys.path.append(str(ROOT / "Tests/Interop/support"))
-from chromium import Browser
+from support.browser import expect, open_tab
+from support.node_processes import BIN, ROOT
+
+from ..machines import PATH, Machine, Network, eventually, isolated, run, step
+from .guide import read_sections, run_blocks
+from .writer import Writer, request, tls_context
+
+pytestmark = [pytest.mark.nightly, pytest.mark.root]
 
 INITIAL_HOSTS = ["node1", "node2", "node3"]
 ADDED_HOSTS = ["node4", "node5"]
@@ -36,8 +31,8 @@ COMMAND_LIMITS = {
 class Walkthrough:
     """Has a method for each section, which stages its failure, runs it, and checks the result."""
 
-    def __init__(self, network, bin_dir, sections):
-        self.network, self.bin_dir, self.sections = network, bin_dir, sections
+    def __init__(self, network, sections):
+        self.network, self.sections = network, sections
         self.hosts = list(INITIAL_HOSTS)
         self.admin = Machine(network, "admin")
         self.servers = {}
@@ -50,7 +45,7 @@ class Walkthrough:
         environment = {
             "PATH": PATH,
             "HOME": self.admin.path("/root"),
-            "ROOST_BIN_DIR": self.bin_dir,
+            "ROOST_BIN_DIR": BIN,
             "DPKG_DEB_COMPRESSOR_TYPE": "none",
         }
         run_blocks(blocks[:1], lambda script: run("bash", "-ec", script, cwd=ROOT, env=environment))
@@ -84,7 +79,7 @@ class Walkthrough:
         self.writer = Writer(self.hosts, context, "orders/")
 
     def open_the_dashboard(self, blocks):
-        wait_until("the writer is past orders/17", lambda: len(self.writer.writes) > 17)
+        eventually("the writer is past orders/17", lambda: len(self.writer.writes) > 17)
         value = self.output("kvctl get orders/17").strip()
         self.follow(blocks[:1])
         # The real machine is the workstation, because only it has Chromium.
@@ -92,21 +87,19 @@ class Walkthrough:
         home.mkdir()
         for path in ("alice.token", "roost-setup/ca.pem"):
             shutil.copy(self.admin.path("/root") / path, home)
-        environment = {"PATH": f"{self.bin_dir}:{PATH}", "HOME": str(home)}
+        environment = {"PATH": f"{BIN}:{PATH}", "HOME": str(home)}
         outputs = run_blocks(
             blocks[1:], lambda script: run("bash", "-ec", script, cwd=home, env=environment)
         )
         assert outputs[-1].splitlines()[-1] == value, outputs
-        os.environ["HOME"] = str(home)
-        with Browser() as browser:
-            browser.open("https://node1:7401/")
-            browser.fill(".sign-in input", (home / "alice.token").read_text().strip())
-            browser.click(".sign-in button")
-            browser.expect("#account", "alice")
-            browser.expect(".tag.leader")
-            browser.go("key/orders/17")
-            browser.expect(".key pre", value)
-            assert not browser.console_errors, browser.console_errors
+        with open_tab(home) as tab:
+            tab.page.goto("https://node1:7401/")
+            tab.find(".sign-in input").fill((home / "alice.token").read_text().strip())
+            tab.find(".sign-in button").click()
+            expect(tab.find("#account", "alice")).to_be_visible()
+            expect(tab.find(".tag.leader")).to_be_visible()
+            tab.page.goto("https://node1:7401/#key/orders/17")
+            expect(tab.find(".key pre", value)).to_be_visible()
 
     def monitor_the_cluster(self, blocks):
         self.follow(blocks)
@@ -117,10 +110,10 @@ class Walkthrough:
         vault = Machine(self.network, "vault", ["prometheus"])
         self.follow(blocks)
         self.output(r"sed -i 's/^0 \* /* * /' /etc/cron.d/roost-backup")
-        wait_until("cron has taken a backup", self.last_backup_time)
+        eventually("cron has taken a backup", self.last_backup_time)
         self.output(r"sed -i 's/^30 /* /' /etc/cron.d/roost-copy")
         check = 'scp "vault:roost/$(ssh vault ls roost | head -1)" copy && kvctl backup check copy'
-        wait_until(
+        eventually(
             "cron has copied it", lambda: self.admin.shell(check, check=False).returncode == 0
         )
         self.output("rm /etc/cron.d/roost-copy")
@@ -143,7 +136,7 @@ class Walkthrough:
         assert self.query('ALERTS{alertname="RoostNodeWaiting",instance="node2:7401"}')
         self.writer.wait_for_progress()
         self.follow(blocks)
-        wait_until("the alert has cleared", lambda: self.query('ALERTS{alertstate="firing"}') == [])
+        eventually("the alert has cleared", lambda: self.query('ALERTS{alertstate="firing"}') == [])
         self.check_fault_tolerance("node1")
 
     def rotate_certificates(self, blocks):
@@ -154,7 +147,7 @@ class Walkthrough:
         for host in self.hosts:
             new = (self.setup_dir / f"hosts/{host}/node.pem").read_text()
             assert new != old_certificates[host]
-            wait_until(
+            eventually(
                 f"{host} serves its new certificate",
                 lambda: ssl.get_server_certificate((host, 7401)) == new,
             )
@@ -210,7 +203,7 @@ class Walkthrough:
         self.output("kvctl member lead 1")
         # A linearizable read shows that all earlier writes have reached the survivor.
         replicated = time.time()
-        wait_until(f"{survivor} has caught up", lambda: self.is_ready(survivor))
+        eventually(f"{survivor} has caught up", lambda: self.is_ready(survivor))
         self.provision(lost)
         self.writer.allow_loss(replicated, time.time())
         # The new servers start together and early, and must not form a cluster of their own.
@@ -292,9 +285,9 @@ class Walkthrough:
             for set_ready in order:
                 # By default, systemd gives up after five starts.
                 count = restart_count() + 6
-                wait_until("systemd has retried", lambda: restart_count() >= count, timeout=60)
+                eventually("systemd has retried", lambda: restart_count() >= count, timeout=60)
                 set_ready(True)
-            wait_until("node1 is ready", lambda: self.is_ready("node1"))
+            eventually("node1 is ready", lambda: self.is_ready("node1"))
 
     def remove_package(self):
         server = self.servers["node1"]
@@ -337,11 +330,11 @@ class Walkthrough:
         return None if result.returncode else json.loads(result.stdout)["data"]["result"]
 
     def wait_for_alert(self, labels):
-        wait_until(f"{labels} fires", lambda: self.query(f'ALERTS{{alertstate="firing",{labels}}}'))
+        eventually(f"{labels} fires", lambda: self.query(f'ALERTS{{alertstate="firing",{labels}}}'))
 
     def wait_for_scrapes(self):
         expression = f"timestamp(roost_has_leader) > {time.time()} and roost_has_leader == 1"
-        wait_until(
+        eventually(
             "all nodes are scraped", lambda: len(self.query(expression) or []) == len(self.hosts)
         )
 
@@ -356,9 +349,9 @@ class Walkthrough:
             return self.admin.shell("pgrep --euid backup", check=False).returncode != 0
 
         self.output("systemctl start cron")
-        wait_until("no backup is running", is_idle)
+        eventually("no backup is running", is_idle)
         next_minute = math.ceil(time.time() / 60) * 60
-        wait_until("cron has taken a backup", lambda: self.last_backup_time() > next_minute)
+        eventually("cron has taken a backup", lambda: self.last_backup_time() > next_minute)
         self.output("systemctl stop cron")
         return next_minute
 
@@ -380,7 +373,7 @@ class Walkthrough:
 
     def check_writes(self):
         for host in self.hosts:
-            wait_until(f"{host} is ready", lambda: self.is_ready(host))
+            eventually(f"{host} is ready", lambda: self.is_ready(host))
             command = f"kvctl get -r orders/ --endpoints {host} --timeout 1m"
             missing = self.writer.check(lambda: self.output(command))
         return missing
@@ -393,27 +386,25 @@ class Walkthrough:
         self.writer.wait_for_progress()
         for name in minority:
             self.servers[name].boot()
-            wait_until(f"{name} is ready", lambda: self.is_ready(name))
+            eventually(f"{name} is ready", lambda: self.is_ready(name))
 
 
-def check_command_counts(sections):
-    for name, (limit, titles) in COMMAND_LIMITS.items():
-        count = sum(block.count_commands() for title in titles for block in sections[title])
-        assert count <= limit, f"{name} takes {count} commands"
-        step(f"{name} takes {count} commands")
-
-
-def main():
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    isolate()
-    base, bin_dir = map(os.path.abspath, sys.argv[1:])
+@pytest.mark.parametrize("procedure", COMMAND_LIMITS)
+def test_procedure_takes_few_commands(procedure):
+    limit, titles = COMMAND_LIMITS[procedure]
     sections = read_sections("OPERATING.md")
-    check_command_counts(sections)
-    assert list(sections)[-1] == "Grow to five nodes"
+    assert sum(block.count_commands() for title in titles for block in sections[title]) <= limit
 
-    with Network(base, ["admin", *INITIAL_HOSTS, *ADDED_HOSTS, "vault"], bin_dir) as network:
-        walkthrough = Walkthrough(network, bin_dir, sections)
+
+@isolated()
+@pytest.mark.requires(
+    "certutil", "chromium", "dpkg-shlibdeps", "faketime", "ssh-keygen", modules=["playwright"]
+)
+def test_operating_guide():
+    sections = read_sections("OPERATING.md")
+    assert list(sections)[-1] == "Grow to five nodes"
+    with Network("debian", ["admin", *INITIAL_HOSTS, *ADDED_HOSTS, "vault"]) as network:
+        walkthrough = Walkthrough(network, sections)
         for title in [*sections, "Recover from quorum loss", "Restore a backup"]:
             step(title)
             getattr(walkthrough, title.lower().replace(" ", "_"))(sections[title])
@@ -425,10 +416,6 @@ def main():
         walkthrough.boot_before_host_is_ready()
         walkthrough.remove_package()
         step(
-            f"passed: of {len(walkthrough.writer.writes)} acknowledged writes, "
+            f"of {len(walkthrough.writer.writes)} acknowledged writes, "
             f"the {len(missing)} missing ones were not promised"
         )
-
-
-if __name__ == "__main__":
-    main()

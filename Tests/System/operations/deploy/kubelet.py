@@ -14,16 +14,19 @@ import time
 import traceback
 from pathlib import Path
 
-from machines import ROOT, Container, wait_until
-from writer import request
+import pytest
+
+from support.node_processes import BIN, ROOT
+
+from ..machines import Container, eventually
+from .writer import request
 
 
 class Image:
     """The settings of the Dockerfile's last stage, with prebuilt binaries."""
 
-    def __init__(self, bin_dir):
+    def __init__(self):
         stage = (ROOT / "Docs/deploy/Dockerfile").read_text().split("\nFROM ")[-1]
-        self.bin_dir = bin_dir
         self.entrypoint = json.loads(re.search(r"^ENTRYPOINT (.*)", stage, re.M)[1])
         self.environment = dict(re.findall(r"^ENV (\w+)=(.*)", stage, re.M))
         self.user = re.search(r"^USER (\d+):(\d+)", stage, re.M).groups()
@@ -48,7 +51,7 @@ class Workload(Container):
             *map("=".join, variables.items()),
         ]
         for program in ("kvd", "kvctl"):
-            shutil.copy(Path(image.bin_dir, program), self.path("/usr/local/bin"))
+            shutil.copy(BIN / program, self.path("/usr/local/bin"))
 
     def launch(self, command, mounts):
         """Starts the command. `mounts` maps each path to a source and whether it's writable."""
@@ -71,6 +74,9 @@ class Kubelet(threading.Thread):
         self.is_stopping = False
         # Held while the pods are being synchronized.
         self.lock = threading.Lock()
+        self.error = None
+        # Unlike the error itself, a failure isn't caught by the main thread's retry loops.
+        signal.signal(signal.SIGUSR1, lambda *_: pytest.fail(self.error))
         self.start()
 
     def run(self):
@@ -81,8 +87,8 @@ class Kubelet(threading.Thread):
                 time.sleep(0.5)
         except Exception:
             # Interrupt the main thread, which may be waiting for a pod.
-            traceback.print_exc()
-            os.kill(os.getpid(), signal.SIGINT)
+            self.error = traceback.format_exc()
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
 
     def stop(self):
         self.is_stopping = True
@@ -183,7 +189,7 @@ class Kubelet(threading.Thread):
                 pid = workload.init_pid()
                 return pid and Path(f"/proc/{pid}").stat().st_uid == user[0] and pid
 
-            pid = wait_until(f"{workload.name} has started", has_started)
+            pid = eventually(f"{workload.name} has started", has_started)
             enter = ["nsenter", "--all", "--root", f"--target={pid}", *workload.launcher]
             script = self.network.directory / f"exec-{workload.name}"
             script.write_text(f'exec {shlex.join(enter)} "$@"\n')

@@ -1,10 +1,6 @@
-#!/usr/bin/env python3
 """Builds the image with Buildah, and runs the `docker run` command of CONTAINERS.md with Podman.
 
-usage: image.py BASE_ARCHIVE BIN_DIR
-
-BASE_ARCHIVE is the minimal Debian system that `.ci/run image` creates. It replaces both base
-images, and BIN_DIR replaces the Swift build. Needs root, crun, slirp4netns, and Chromium.
+A minimal Debian system replaces both base images, and prebuilt programs replace the Swift build.
 """
 
 import ctypes
@@ -13,14 +9,18 @@ import os
 import re
 import shlex
 import shutil
-import sys
 import tarfile
 from pathlib import Path
 
-from machines import CGROUPS, ROOT, isolate, run, step, wait_until
+import pytest
 
-sys.path.append(str(ROOT / "Tests/Interop/support"))
-from chromium import Browser
+from support.browser import expect, open_tab
+from support.node_processes import BIN, ROOT
+from support.prerequisites import require_installed
+
+from ..machines import CGROUPS, eventually, isolated, run, step
+
+pytestmark = [pytest.mark.nightly, pytest.mark.root]
 
 DOCKERFILE = ROOT / "Docs/deploy/Dockerfile"
 URL = "http://127.0.0.1:7401/"
@@ -75,12 +75,12 @@ def build(context, tag, *options):
     )
 
 
-def create_base_images(archive, bin_dir):
+def create_base_images(archive):
     tags = dict(re.findall(r"^FROM (\w+):(\S+)", DOCKERFILE.read_text(), re.M))
     container = buildah("from", "scratch")
     buildah("add", container, archive, "/")
     buildah("commit", "--quiet", container, f"debian:{tags['debian']}")
-    buildah("copy", container, f"{bin_dir}/kvd", f"{bin_dir}/kvctl", "/prebuilt/")
+    buildah("copy", container, BIN / "kvd", BIN / "kvctl", "/prebuilt/")
     buildah("config", "--env", "ROOST_BIN_DIR=/prebuilt", container)
     buildah("commit", "--quiet", container, f"swift:{tags['swift']}")
 
@@ -137,14 +137,14 @@ def check_merge():
 
 def start_node(name, arguments):
     run("podman", "run", "--detach", "--pull=never", "--name", name, *arguments)
-    wait_until(
+    eventually(
         "the node is listening",
         lambda: "admin.socket" in run("podman", "exec", name, "ls", "/data").stdout,
     )
     run("podman", "exec", name, "kvctl", "put", "greeting", "hello", "--timeout", "1m")
 
 
-def check_development_node(bin_dir):
+def check_development_node():
     # The build needed the real network, but the documented port may be in use there.
     assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0
     run("ip", "link", "set", "lo", "up")
@@ -153,17 +153,16 @@ def check_development_node(bin_dir):
     arguments = shlex.split(command)
     start_node("documented", arguments)
     assert run("podman", "exec", "documented", "id", "-u").stdout.strip() == "7401"
-    wait_until(
+    eventually(
         "the node is ready",
         lambda: not run("curl", "--fail", URL + "readyz", check=False).returncode,
     )
-    value = run(f"{bin_dir}/kvctl", "get", "greeting", "--timeout", "1m", env={"HOME": os.getcwd()})
+    value = run(BIN / "kvctl", "get", "greeting", "--timeout", "1m", env={"HOME": os.getcwd()})
     assert value.stdout.strip() == "hello", value.stdout
-    with Browser() as browser:
-        browser.open(URL)
-        browser.click("nav a", "Keys")
-        browser.expect("main a", "greeting")
-        assert not browser.console_errors, browser.console_errors
+    with open_tab() as tab:
+        tab.page.goto(URL)
+        tab.find("nav a", "Keys").click()
+        expect(tab.find("main a", "greeting")).to_be_visible()
     run("podman", "stop", "documented")
 
     step("the image's defaults don't expose a node")
@@ -177,13 +176,14 @@ def check_development_node(bin_dir):
     assert run("podman", "wait", "default").stdout.strip() == "0", "SIGTERM didn't stop the node"
 
 
-def main():
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    isolate(keeps_network=True)
-    archive, bin_dir = map(os.path.abspath, sys.argv[1:])
+@isolated(keeps_network=True)
+@pytest.mark.requires(
+    "buildah", "chromium", "crun", "curl", "ip", "podman", "slirp4netns", modules=["playwright"]
+)
+def test_image_builds_runs_and_merges():
+    archive = require_installed("debian-slim") / "root.tar"
     use_private_storage()
-    create_base_images(archive, bin_dir)
+    create_base_images(archive)
     step("build the package from a checkout")
     packages = build_package()
     step("build the image from the checkout, and from the package")
@@ -192,11 +192,6 @@ def main():
     build(packages, "roost", "--build-arg", "SOURCE=release")
     check_documentation(mount("roost"))
     step("run a development node")
-    check_development_node(bin_dir)
+    check_development_node()
     step("merge two architectures")
     check_merge()
-    step("passed")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,22 +1,19 @@
-#!/usr/bin/env python3
-"""Follows Docs/operations/EMBEDDED.md in order, on containers that run systemd.
-
-usage: embedded.py DEBIAN_ROOT BIN_DIR
-
-DEBIAN_ROOT is the root file system that `.ci/run deploy` creates, and BIN_DIR has kvd and kvctl.
-Needs root, systemd-nspawn, and Swift.
-"""
+"""Follows Docs/operations/EMBEDDED.md in order, on containers that run systemd."""
 
 import itertools
-import os
 import re
 import shutil
-import sys
 import time
 
-from guide import read_sections, run_blocks
-from machines import ROOT, Machine, Network, isolate, run, step, wait_until
-from writer import Writer, request, tls_context
+import pytest
+
+from support.node_processes import BIN, ROOT
+
+from ..machines import Machine, Network, eventually, isolated, run, step
+from .guide import read_sections, run_blocks
+from .writer import Writer, request, tls_context
+
+pytestmark = [pytest.mark.nightly, pytest.mark.root]
 
 HOSTS = ["node1", "node2", "node3"]
 
@@ -24,10 +21,10 @@ HOSTS = ["node1", "node2", "node3"]
 class Walkthrough:
     """Has a method for each section, which stages its failure, runs it, and checks the result."""
 
-    def __init__(self, network, bin_dir):
+    def __init__(self, network):
         self.network, self.servers = network, {}
         self.admin = Machine(network, "admin", disabled_services=["prometheus"])
-        shutil.copy(f"{bin_dir}/kvctl", self.admin.path("/usr/bin"))
+        shutil.copy(BIN / "kvctl", self.admin.path("/usr/bin"))
         self.provision(HOSTS)
         self.setup_dir = self.admin.path("/root/roost-setup")
         # The shell functions that the page has defined so far.
@@ -55,7 +52,7 @@ class Walkthrough:
             for server in self.servers.values():
                 assert f" {release} " in server.shell("ps -o args= -C shop").stdout
             assert "upgrade" in self.error("shop close")
-            wait_until("an order is paid", self.buy)
+            eventually("an order is paid", self.buy)
         self.follow(finish)
         assert "soldOut" in self.error("shop order 0")
         old = "runuser -u shop shop serve v1 /etc/roost/roost.conf /var/lib/shop"
@@ -116,12 +113,12 @@ class Walkthrough:
     def wait_for_report(self):
         """Waits for the singleton job to run again."""
         self.output("kvctl put report none --timeout 1m")
-        wait_until("a report is written", lambda: "says" in self.output("kvctl get report"))
+        eventually("a report is written", lambda: "says" in self.output("kvctl get report"))
 
     def check_service(self):
         for host, server in self.servers.items():
             context = tls_context(self.setup_dir)
-            wait_until(
+            eventually(
                 f"{host} is ready", lambda: request(host, context, "GET", "/readyz")[0] == 200
             )
             self.writer.check(lambda: self.output(f"kvctl get -r load/ --endpoints {host}"))
@@ -134,19 +131,12 @@ class Walkthrough:
             assert sorted(map(int, shipped)) == self.paid_ids, shipped
 
 
-def main():
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    isolate()
-    base, bin_dir = map(os.path.abspath, sys.argv[1:])
-    with Network(base, ["admin", *HOSTS], bin_dir) as network:
-        walkthrough = Walkthrough(network, bin_dir)
+@isolated()
+@pytest.mark.requires("ssh-keygen", "swift")
+def test_embedded_guide():
+    with Network("debian", ["admin", *HOSTS]) as network:
+        walkthrough = Walkthrough(network)
         for title, blocks in read_sections("EMBEDDED.md").items():
             step(title)
             getattr(walkthrough, title.lower().replace(" ", "_"))(blocks)
             walkthrough.check_service()
-        step(f"passed with {len(walkthrough.writer.writes)} acknowledged writes")
-
-
-if __name__ == "__main__":
-    main()

@@ -3,7 +3,7 @@
 import re
 from dataclasses import dataclass
 
-from machines import ROOT
+from support.node_processes import ROOT
 
 
 @dataclass

@@ -7,7 +7,7 @@ import threading
 import time
 from collections import namedtuple
 
-from machines import wait_until
+from ..machines import eventually
 
 Write = namedtuple("Write", "key value acknowledged")
 
@@ -54,7 +54,7 @@ class Writer(threading.Thread):
 
     def wait_for_progress(self):
         target = len(self.writes) + 10
-        wait_until("writes are acknowledged", lambda: len(self.writes) >= target)
+        eventually("writes are acknowledged", lambda: len(self.writes) >= target)
 
     def allow_loss(self, start, end):
         self.losses.append((start, end))

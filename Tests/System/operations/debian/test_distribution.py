@@ -1,18 +1,15 @@
-#!/usr/bin/env python3
-"""Uses the last commit as a new user would, on a minimal installation of another Debian release.
-
-usage: distribution.py DEBIAN_ROOT BIN_DIR
-
-DEBIAN_ROOT is the root file system that `.ci/run debian` creates, and BIN_DIR has the programs for
-the package. Needs root and systemd-nspawn.
-"""
+"""Uses the last commit as a new user would, on a minimal installation of another Debian release."""
 
 import json
-import os
-import sys
 from pathlib import Path
 
-from machines import PATH, ROOT, Container, Network, isolate, run, step
+import pytest
+
+from support.node_processes import BIN, ROOT
+
+from ..machines import PATH, Container, Network, isolated, run, step
+
+pytestmark = [pytest.mark.nightly, pytest.mark.root]
 
 CHECKOUT = "/home/reader/roost"
 # In Swift's container images, the toolchain shares its directories with the rest of the system.
@@ -92,12 +89,10 @@ class Workstation(Container):
         self.run_as("root", f"apt-get install -y --no-install-recommends {packages} >/dev/null")
 
 
-def main():
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    isolate()
-    base, bin_dir = map(os.path.abspath, sys.argv[1:])
-    with Network(base, ["workstation"], bin_dir) as network:
+@isolated()
+@pytest.mark.requires("dpkg-shlibdeps", "git", "swift")
+def test_new_user_builds_tests_and_installs_on_debian_13():
+    with Network("debian-trixie", ["workstation"]) as network:
         workstation = Workstation(network)
         run("git", "clone", ROOT, workstation.path(CHECKOUT))
         workstation.run_as("root", "useradd reader && chown -R reader: ~reader")
@@ -107,17 +102,13 @@ def main():
         workstation.run_as("reader", SECURE_CLUSTER)
 
         step("The whole README, with the clients that it uses")
-        workstation.install("curl etcd-client python3 redis-tools")
-        workstation.run_as("reader", "python3 Tests/Interop/tools/readme.py --debug-only")
+        workstation.install("curl etcd-client python3-pytest redis-tools")
+        tests = "Tests/System/operations/readme -m '' -k 'not release_build'"
+        workstation.run_as("reader", f"ROOST_REQUIRE_ALL=1 python3 -m pytest {tests}")
 
         step("The Debian package")
-        environment = {"PATH": PATH, "ROOST_BIN_DIR": bin_dir, "DPKG_DEB_COMPRESSOR_TYPE": "none"}
+        environment = {"PATH": PATH, "ROOST_BIN_DIR": BIN, "DPKG_DEB_COMPRESSOR_TYPE": "none"}
         run(ROOT / ".ci/package-deb.sh", workstation.path("/root"), env=environment)
         workstation.install("dbus systemd-sysv")
         workstation.boot()
         workstation.shell(SERVICE)
-        step("passed")
-
-
-if __name__ == "__main__":
-    main()

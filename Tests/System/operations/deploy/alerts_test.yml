@@ -1,6 +1,6 @@
 # Tests the alerts for lost members, empty nodes, storage, and certificates.
-# usage: promtool test rules Tests/Interop/deploy/alerts_test.yml
-rule_files: [../../../Docs/deploy/alerts.yml]
+# usage: promtool test rules Tests/System/operations/deploy/alerts_test.yml
+rule_files: [../../../../Docs/deploy/alerts.yml]
 evaluation_interval: 30s
 tests:
   - interval: 30s

@@ -1,0 +1,1 @@
+"""Tests of the last commit on a minimal installation of another Debian release."""

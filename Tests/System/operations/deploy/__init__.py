@@ -1,0 +1,1 @@
+"""Tests of the release scripts, and of the operations guides on containers."""
