@@ -5,13 +5,10 @@ import contextlib
 import http.client
 import json
 import socket
-import sys
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+import pytest
 
-from node_processes import RoostCluster, Servers
+from support.node_processes import Servers
 
 CONFIGURATION = """
 daemon off; master_process off; pid nginx.pid; error_log stderr;
@@ -23,7 +20,7 @@ http {{
   server {{
     listen {endpoint};
     location / {{
-      proxy_pass http://{node};
+      proxy_pass {url};
       proxy_http_version 1.{minor_version};
       proxy_pass_header X-Accel-Buffering;
     }}
@@ -42,13 +39,13 @@ STREAMS = (
 class Proxies(Servers):
     """Two nginx servers, which use HTTP/1.0 and HTTP/1.1 to reach a node."""
 
-    def __init__(self, node):
+    def __init__(self, url):
         super().__init__(2)
-        self.node = node
+        self.url = url
 
     def command(self, index):
         path = self.data(index).with_name("nginx.conf")
-        settings = {"endpoint": self.endpoints[index], "node": self.node, "minor_version": index}
+        settings = {"endpoint": self.endpoints[index], "url": self.url, "minor_version": index}
         path.write_text(CONFIGURATION.format(**settings))
         return ["nginx", "-p", path.parent, "-c", path]
 
@@ -57,19 +54,21 @@ class Proxies(Servers):
             return True
 
 
-def check_stream(nodes, endpoint, request, expected):
+def check_stream(access, endpoint, request, expected):
     with contextlib.closing(http.client.HTTPConnection(endpoint, timeout=60)) as connection:
-        connection.request(*request)
+        connection.request(*request, headers=access.headers)
         response = connection.getresponse()
         # A busy stream would eventually fill the buffer even without the header.
         assert response.status == 200 and response.headers["X-Accel-Buffering"] == "no", request
-        nodes.kvctl("put", "key", "value", "--timeout", "2m")
+        # The first line shows that the stream has begun. The put may go to another node.
+        assert response.readline(), request
+        assert access.request("PUT", "/v1/keys/key", "value")[0] == 200
         assert any(expected in line for line in response), request
 
 
-if __name__ == "__main__":
-    with RoostCluster(1) as nodes, Proxies(nodes.endpoints[0]) as proxies:
+@pytest.mark.requires("nginx")
+def test_nginx_passes_on_events_of_each_stream(access):
+    with Proxies(access.url) as proxies:
         for endpoint in proxies.endpoints:
             for stream in STREAMS:
-                check_stream(nodes, endpoint, *stream)
-    print("proxy: passed")
+                check_stream(access, endpoint, *stream)

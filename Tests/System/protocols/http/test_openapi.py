@@ -1,29 +1,23 @@
-"""Tests a node against the OpenAPI document that it serves, using schemathesis.
+"""Tests a cluster against the OpenAPI document that it serves, using schemathesis."""
 
-Run it with a Python that has schemathesis. Without --examples, it runs a short, seeded test.
-
-usage: python3 Tests/Interop/http/openapi.py [--bin DIRECTORY] [--examples COUNT]
-"""
-
-import argparse
+import contextlib
 import json
-import subprocess
 import sys
-import urllib.request
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+import pytest
 
-import jsonschema_rs
+from support.programs import run_program
 
-from node_processes import BIN, RoostCluster
+with contextlib.suppress(ImportError):
+    import jsonschema_rs
+
+pytestmark = [pytest.mark.nightly, pytest.mark.python("openapi")]
 
 CONFIG = """
 [checks]
 negative_data_rejection.expected-statuses = [400, 401, 404, 405, 413, 422, 431]
 positive_data_acceptance.expected-statuses = ["2xx", 304, 404, 409, 410, 412, 422]
-# Auth is off, so the server accepts any token.
+# If auth is off, the server accepts any token.
 ignored_auth.enabled = false
 # A released lock can still be inspected and acquired, and deleting a missing key succeeds.
 use_after_free.enabled = false
@@ -66,16 +60,21 @@ parameters = { "query.ttl" = "30s" }
 """
 
 
-def check_populated_responses(url):
+def check_populated_responses(access):
     """Validates the responses that generated requests rarely reach, including a watch event."""
-    document = json.load(urllib.request.urlopen(f"{url}/v1/openapi.json"))
+
+    def fetch(method, path, body=None):
+        status, response = access.request(method, path, body)
+        assert status == 200, response
+        return json.loads(response)
+
+    document = fetch("GET", "/v1/openapi.json")
 
     def validate(value, schema):
         jsonschema_rs.validate({**schema, "components": document["components"]}, value)
 
     def call(method, template, path, body=None):
-        request = urllib.request.Request(url + path, body, method=method)
-        value = json.load(urllib.request.urlopen(request))
+        value = fetch(method, path, body)
         content = document["paths"][template][method.lower()]["responses"]["200"]["content"]
         validate(value, content["application/json"]["schema"])
         return value
@@ -91,38 +90,29 @@ def check_populated_responses(url):
     call("GET", "/v1/locks", "/v1/locks")
     for method in ("PUT", "DELETE"):
         call(method, "/v1/locks/{name}", f"/v1/locks/a?fence={fence}")
-    watch = f"{url}/v1/watch?prefix=a/&startRevision={revision}"
-    with urllib.request.urlopen(watch, timeout=120) as stream:
-        event = next(line for line in stream if line.startswith(b"data: "))
+    with contextlib.closing(access.http_connection()) as connection:
+        watch = f"/v1/watch?prefix=a/&startRevision={revision}"
+        connection.request("GET", watch, headers=access.headers)
+        event = next(line for line in connection.getresponse() if line.startswith(b"data: "))
     validate(json.loads(event[6:]), {"$ref": "#/components/schemas/Change"})
 
 
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--bin", default=BIN)
-    parser.add_argument("--examples", type=int)
-    arguments = parser.parse_args()
-    options = ["--phases", "examples,fuzzing", "--max-examples", "5", "--seed", "1"]
-    if arguments.examples:
-        options = ["--max-examples", str(arguments.examples)]
-    with RoostCluster(1, bin_dir=arguments.bin) as nodes:
-        url = f"http://{nodes.endpoints[0]}"
-        check_populated_responses(url)
-        (nodes.home / "schemathesis.toml").write_text(CONFIG)
-        subprocess.run(
-            [
-                sys.executable,
-                "-m",
-                "schemathesis.cli",
-                "run",
-                f"{url}/v1/openapi.json",
-                *options,
-                "--suppress-health-check",
-                "all",
-                "--request-timeout",
-                "120",
-            ],
-            cwd=nodes.home,
-            check=True,
-        )
-        nodes.check_running()
+def test_populated_responses_match_openapi_document(access):
+    check_populated_responses(access)
+
+
+def test_schemathesis_finds_no_deviation_from_openapi_document(nodes, choose_seed, tmp_path):
+    # Some operations are only for admins.
+    access = nodes.privileged_access("admin")
+    # Give the listings something to return.
+    check_populated_responses(access)
+    (tmp_path / "schemathesis.toml").write_text(CONFIG)
+    command = [sys.executable, "-m", "schemathesis.cli", "run", f"{access.url}/v1/openapi.json"]
+    command += ["--max-examples", 100, "--seed", choose_seed()]
+    command += ["--suppress-health-check", "all", "--request-timeout", 120]
+    if access.ca:
+        command += ["--tls-verify", access.ca]
+    for name, value in access.headers.items():
+        command += ["--header", f"{name}: {value}"]
+    run_program(*command, cwd=tmp_path)
+    nodes.check_running()

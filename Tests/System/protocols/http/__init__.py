@@ -1,0 +1,1 @@
+"""The HTTP API, its reference page, and its OpenAPI document."""
