@@ -1,22 +1,14 @@
-#!/usr/bin/env python3
-"""An independent Python client, written using only PROTOCOL.md and ENCODINGS.md in Docs/reference.
+"""Tests an independent client, written using only PROTOCOL.md and ENCODINGS.md in Docs/reference.
 
-Verifies that those documents are sufficient to implement a client. Covers the handshake, request
-deduplication, reads, watches, sessions, lock handoff, fenced writes, and checksum failures. Exits
-with status 0 if the server behaves as documented.
-
-usage: foreign_client.py HOST:PORT
+This verifies that those documents are sufficient to implement a client.
 """
 
 import os
 import struct
-import sys
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+import pytest
 
-from native_client import (
+from support.native_client import (
     Connection,
     Session,
     acquire,
@@ -29,9 +21,31 @@ from native_client import (
 )
 
 
-def check_locks(address, name):
-    """Checks that releasing a lock notifies the next waiter and fences the previous holder."""
-    first, second = Session(address), Session(address)
+@pytest.fixture
+def targets(nodes):
+    """The access to each node, and to the load balancer if there is one."""
+    direct = [nodes.direct_access(index) for index in range(len(nodes.endpoints))]
+    return list({access.endpoint: access for access in [*direct, nodes.access()]}.values())
+
+
+def connect(access):
+    connection = Connection(access.endpoint, access.tls)
+    if access.token:
+        reply = connection.call(Connection.AUTHENTICATE, access.token.encode())
+        assert reply[:2] == b"\0\0", "failed to log in"
+    return connection
+
+
+def open_session(access):
+    return Session(access.endpoint, token=access.token, tls=access.tls)
+
+
+def new_key():
+    return b"foreign/" + os.urandom(6).hex().encode()
+
+
+def check_locks(access):
+    name, first, second = new_key(), open_session(access), open_session(access)
     state, token = struct.unpack("<BQ", first.run(acquire(name, 0))[3:])
     assert state == 1 and token > 0, "lock was not granted"
     state, queue_position = struct.unpack("<BQ", second.run(acquire(name, 600_000))[3:])
@@ -52,10 +66,8 @@ def check_locks(address, name):
     assert first.close() and second.close(), "failed to close sessions"
 
 
-def main(address):
-    connection = Connection(address)
-    key = b"foreign/" + os.urandom(6).hex().encode()
-
+def create_key(connection, key):
+    """Writes the value "one" twice with one identity, and returns the revision."""
     # Requests with the same identity are deduplicated: the write is applied once and both get the
     # same reply.
     identity = (
@@ -68,6 +80,12 @@ def main(address):
     code, kind, flags, revision, version = struct.unpack("<HBBQQ", first)
     assert (code, kind, flags, version) == (0, 1, 0, 1), "expected the put to create a new key"
     assert connection.call(Connection.REQUEST, request) == first, "duplicate got a different reply"
+    return revision
+
+
+def check_reads(access):
+    connection, key = connect(access), new_key()
+    revision = create_key(connection, key)
 
     # Perform a linearizable read, then a local read that requires at least the write's revision.
     value = connection.call(Connection.QUERY, b"\0" + get(key))
@@ -83,6 +101,11 @@ def main(address):
         and age < 10 * 10**9
         and local_reply[11 + 12 :] == value[12:]
     )
+
+
+def check_watches(access):
+    connection, key = connect(access), new_key()
+    revision = create_key(connection, key)
 
     # A watch that starts at a past revision replays history before it streams new events.
     end = key[:-1] + bytes([key[-1] + 1])
@@ -100,7 +123,7 @@ def main(address):
     # exactly once.
     watch = struct.pack("<QB", 8, 0) + prefix16(key) + prefix16(end) + struct.pack("<Q", 0)
     assert connection.call(Connection.WATCH, watch)[:3] == b"\0\0\x0c", "failed to create watch"
-    writer = Session(address)
+    writer = open_session(access)
     assert writer.run(put(key, b"two"))[:3] == b"\0\0\1" and writer.close()
     notified_ids = []
     while len(notified_ids) < 2:
@@ -112,18 +135,32 @@ def main(address):
         notified_ids += struct.unpack_from("<%dQ" % count, body, 5)
     assert sorted(notified_ids) == [7, 8], "expected exactly one event per watch"
 
-    check_locks(address, key)
 
+def check_errors(access):
+    connection, key = connect(access), new_key()
     # An invalid command gets an error reply, but a checksum mismatch closes the connection.
     code = struct.unpack_from("<H", connection.call(Connection.QUERY, b"\0\xff"))[0]
     assert code in (1, 2), "expected a malformed or unsupported error"
     connection.send(Connection.QUERY, b"\0" + get(key), checksum_mask=1)
-    try:
+    with pytest.raises((EOFError, ConnectionResetError)):
         connection.read_frame()
-    except (EOFError, ConnectionResetError):
-        print("revision %d" % revision)
-        return
-    raise AssertionError("server responded to a corrupt frame")
 
 
-main(sys.argv[1])
+def test_native_client_deduplicates_writes_and_reads_them(targets):
+    for access in targets:
+        check_reads(access)
+
+
+def test_native_watches_replay_history_and_deliver_each_event_once(targets):
+    for access in targets:
+        check_watches(access)
+
+
+def test_native_lock_release_notifies_next_waiter_and_fences_previous_holder(targets):
+    for access in targets:
+        check_locks(access)
+
+
+def test_native_connection_survives_invalid_command_but_not_corrupt_frame(targets):
+    for access in targets:
+        check_errors(access)

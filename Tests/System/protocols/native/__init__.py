@@ -1,0 +1,1 @@
+"""The native protocol, with a client that shares no code with Roost."""
