@@ -1,0 +1,1 @@
+"""TLS, with third-party clients."""
