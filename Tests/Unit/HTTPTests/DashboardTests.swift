@@ -6,7 +6,7 @@ import Testing
 
 /// Tests the dashboard's files and the endpoints that exist for it.
 ///
-/// `Tests/Interop/dashboard/browser.py` tests the page itself.
+/// `Tests/System/clients/dashboard` tests the page itself.
 @Suite struct DashboardTests {
   private static let asApp = "Authorization: Bearer app"
   private static let asRoot = "Authorization: Bearer root"
