@@ -17,7 +17,7 @@ for module in Roost{Client,Values,Node,Recipes,Testing,Foundation,HTTP,Etcd,Redi
   swift symbolgraph-extract -module-name "$module" -I "$build/Modules" "${maps[@]}" -target "$target" \
     -minimum-access-level public -output-dir "$work/$module"
 done
-python3 Tests/Lint/public_api.py "$work"
+PYTHONPATH=Tests/System python3 -B Tests/Lint/public_api.py "$work"
 for module in Roost{Client,Values,Node,Recipes,Testing}; do
   output=${1:-$work}/$module.doccarchive
   docc convert Sources/*/"${module#Roost}"/Documentation.docc \

@@ -2,7 +2,7 @@
 """Checks the public API in a directory of symbol graphs, which docc.sh extracts.
 
 Every symbol must be documented, and no declaration, conformance, or default implementation in the
-frozen list may be missing.
+frozen list may be missing. Tests/System must be on the PYTHONPATH.
 """
 
 import collections
@@ -11,10 +11,7 @@ import pathlib
 import subprocess
 import sys
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "Compatibility"))
-
-import frozen
+from support import frozen
 
 # The compiler adds these conformances, and its versions differ in when it reports them.
 IMPLICIT_PROTOCOLS = {"Copyable", "Escapable", "SendableMetatype", "BitwiseCopyable"}

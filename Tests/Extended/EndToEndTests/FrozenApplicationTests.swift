@@ -9,7 +9,7 @@ import Testing
 
 /// Checks that this build can use the state machine and the recipes' keys of every release.
 ///
-/// `formats.py --record` sets `ROOST_RECORD_APPLICATION` and `ROOST_RECORD_APPLICATION_DATA` to
+/// `pytest --record-release` sets `ROOST_RECORD_APPLICATION` and `ROOST_RECORD_APPLICATION_DATA` to
 /// save this build's backup and data directory as fixtures.
 @Suite(.realTime, .hangTimeout) struct FrozenApplicationTests {
   /// The state machine in the fixtures, which must never change.

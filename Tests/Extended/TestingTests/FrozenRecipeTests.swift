@@ -8,7 +8,7 @@ import Testing
 
 /// Checks that the recipes use the same keys, values, and locks as those of every release.
 ///
-/// `formats.py --record` sets `ROOST_RECORD_RECIPES` to save this build's listing as a fixture.
+/// `pytest --record-release` sets `ROOST_RECORD_RECIPES` to save this build's listing as a fixture.
 @Suite struct FrozenRecipeTests {
   private struct Refusal: Error {}
 

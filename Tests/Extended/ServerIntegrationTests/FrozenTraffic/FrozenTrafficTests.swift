@@ -11,7 +11,7 @@ import Testing
 
 /// Checks that this build can be in a cluster with the members of every release.
 ///
-/// Each line of a fixture has a name and hexadecimal bytes. `formats.py --record` sets
+/// Each line of a fixture has a name and hexadecimal bytes. `pytest --record-release` sets
 /// `ROOST_RECORD_MESSAGES` and `ROOST_RECORD_LEADER` to save this build's fixtures.
 @Suite struct FrozenTrafficTests {
   private typealias Line = (name: String, bytes: [UInt8])

@@ -1,28 +1,22 @@
-#!/usr/bin/env python3
 """Upgrades a cluster under load to a build with a new command, rolls it back, and upgrades again.
 
-usage: upgrade.py SCRATCH_DIRECTORY
-
-The new build is made in SCRATCH_DIRECTORY from a patched copy of the sources. ROOST_BIN overrides
-the directory of the old one.
+The new build is made in .build/upgrade from a patched copy of the sources.
 """
 
 import base64
 import itertools
 import json
-import os
 import shutil
 import struct
-import subprocess
-import sys
+import tempfile
 import threading
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
+import pytest
 
-from native_client import Session, fenced_put, put
-from node_processes import BIN, REQUEST_ERRORS, ROOT, RoostCluster, spawn, wait_until
+from support.native_client import Session, fenced_put, put
+from support.node_processes import BIN, REQUEST_ERRORS, ROOT, RoostCluster, spawn, wait_until
+from support.programs import run_program
 
 # The edits that a release with a new command and a new flag makes. Kind 11 is a put that appends
 # "!", and flag 64 makes a put append "?".
@@ -82,8 +76,7 @@ def new_requests():
         yield nested(nested(operation)), {MALFORMED}, code
 
 
-def build_next_release(directory):
-    """Builds kvd with the edits, and returns the directory that contains it."""
+def copy_with_edits(directory):
     shutil.rmtree(directory / "Sources", ignore_errors=True)
     shutil.copytree(ROOT / "Sources", directory / "Sources")
     shutil.copy(ROOT / "Package.swift", directory)
@@ -92,11 +85,14 @@ def build_next_release(directory):
         text = path.read_text()
         assert text.count(old) == 1, f"{name} doesn't contain {old!r} exactly once"
         path.write_text(text.replace(old, new))
-    subprocess.run(
-        ["swift", "build", "--quiet", "--package-path", directory],
-        check=True,
-        env={**os.environ, "ROOST_ONLY": "kvd"},
-    )
+
+
+@pytest.fixture
+def new():
+    """Builds kvd with the edits, and returns the directory that contains it."""
+    directory = ROOT / ".build/upgrade"
+    copy_with_edits(directory)
+    run_program("swift", "build", "--quiet", "--package-path", directory, env={"ROOST_ONLY": "kvd"})
     return directory / ".build/debug"
 
 
@@ -139,7 +135,10 @@ class MixedCluster(RoostCluster):
 
     def lock(self, *command):
         endpoints = ",".join(self.endpoints)
-        return spawn([BIN / "kvctl", "--endpoints", endpoints, "lock", "job", "--", *command])
+        process = spawn([BIN / "kvctl", "--endpoints", endpoints, "lock", "job", "--", *command])
+        self.cleanup.enter_context(process)
+        self.cleanup.callback(process.kill)
+        return process
 
     def check_new_requests(self, level, supported_levels):
         """Sends the additions through each node under each leader, and compares the states."""
@@ -169,6 +168,7 @@ class Writer(threading.Thread):
     def __init__(self, cluster, index):
         super().__init__(daemon=True)
         self.cluster, self.index, self.keys, self.stopped = cluster, index, [], threading.Event()
+        cluster.cleanup.callback(self.stopped.set)
         self.start()
 
     def run(self):
@@ -187,72 +187,71 @@ class Writer(threading.Thread):
         wait_until(lambda: len(self.keys) >= goal, f"writes through node {self.index + 1}")
 
 
-def main():
-    new = build_next_release(Path(sys.argv[1]).resolve())
-    with MixedCluster() as cluster:
-        held, stolen = cluster.home / "held", cluster.home / "stolen"
-        holder = cluster.lock("sh", "-c", f"touch {held}; while [ -e {held} ]; do sleep 0.1; done")
-        wait_until(held.exists, "the lock")
-        waiter = cluster.lock("touch", stolen)
-        writers = [Writer(cluster, index) for index in range(3)]
+def test_edits_of_next_release_apply_to_sources(cleanup):
+    copy_with_edits(Path(cleanup.enter_context(tempfile.TemporaryDirectory())))
 
-        def expect(level, supported_levels):
-            """Checks the cluster under load."""
 
-            def levels():
-                return [
-                    (node.get("featureLevel"), node.get("supportedFeatureLevel"))
-                    for node in cluster.status()
-                ]
+@pytest.mark.nightly
+@pytest.mark.requires("swift")
+def test_upgrade_and_rollback_keep_writes_and_locks(new, cleanup):
+    cluster = cleanup.enter_context(MixedCluster())
+    held, stolen = cluster.home / "held", cluster.home / "stolen"
+    holder = cluster.lock("sh", "-c", f"touch {held}; while [ -e {held} ]; do sleep 0.1; done")
+    wait_until(held.exists, "the lock")
+    waiter = cluster.lock("touch", stolen)
+    writers = [Writer(cluster, index) for index in range(3)]
 
-            wait_until(
-                lambda: levels() == [(level, each) for each in supported_levels],
-                f"level {level} on nodes that support {supported_levels}",
-            )
-            cluster.check_new_requests(level, supported_levels)
-            for writer in writers:
-                writer.wait_for_writes()
-            assert holder.poll() is None and not stolen.exists(), "the lock was lost"
+    def expect(level, supported_levels):
+        """Checks the cluster under load."""
 
-        def install(build, name):
-            for index in range(3):
-                cluster.stop(index)
-                cluster.builds[index] = build
-                cluster.start(index)
-                supported = [2 if cluster.builds.get(each) == new else 1 for each in range(3)]
-                expect(1, supported)
-            print(
-                f"{name}: {sum(len(writer.keys) for writer in writers)} writes so far", flush=True
-            )
+        def levels():
+            return [
+                (node.get("featureLevel"), node.get("supportedFeatureLevel"))
+                for node in cluster.status()
+            ]
 
-        cluster.kvctl("upgrade", "hold")
-        install(new, "upgraded")
-        install(BIN, "rolled back")
-        install(new, "upgraded again")
-        cluster.kvctl("upgrade", "finish", "--yes")
-        expect(2, [2, 2, 2])
-
-        cluster.stop(0)
-        cluster.builds[0] = BIN
-        cluster.start(0)
-        assert cluster.processes.pop(0).wait(60) != 0, "the old build ran at the new level"
-        cluster.builds[0] = new
-        cluster.start(0)
-        expect(2, [2, 2, 2])
-
+        wait_until(
+            lambda: levels() == [(level, each) for each in supported_levels],
+            f"level {level} on nodes that support {supported_levels}",
+        )
+        cluster.check_new_requests(level, supported_levels)
         for writer in writers:
-            writer.stopped.set()
-            writer.join()
-        acknowledged = {key for writer in writers for key in writer.keys}
+            writer.wait_for_writes()
+        assert holder.poll() is None and not stolen.exists(), "the lock was lost"
+
+    def install(build, name):
         for index in range(3):
-            entries = cluster.call(
-                index, "kv/range", key="bG9hZC8=", range_end="bG9hZDA=", keys_only=True
-            )["kvs"]
-            lost = acknowledged - {entry["key"] for entry in entries}
-            assert not lost, f"node {index + 1} lost {len(lost)} acknowledged writes"
-        held.unlink()
-        assert holder.wait(60) == 0 and waiter.wait(60) == 0 and stolen.exists()
-    print(f"upgrade: passed with {len(acknowledged)} writes")
+            cluster.stop(index)
+            cluster.builds[index] = build
+            cluster.start(index)
+            supported = [2 if cluster.builds.get(each) == new else 1 for each in range(3)]
+            expect(1, supported)
+        print(f"{name}: {sum(len(writer.keys) for writer in writers)} writes so far", flush=True)
 
+    cluster.kvctl("upgrade", "hold")
+    install(new, "upgraded")
+    install(BIN, "rolled back")
+    install(new, "upgraded again")
+    cluster.kvctl("upgrade", "finish", "--yes")
+    expect(2, [2, 2, 2])
 
-main()
+    cluster.stop(0)
+    cluster.builds[0] = BIN
+    cluster.start(0)
+    assert cluster.processes.pop(0).wait(60) != 0, "the old build ran at the new level"
+    cluster.builds[0] = new
+    cluster.start(0)
+    expect(2, [2, 2, 2])
+
+    for writer in writers:
+        writer.stopped.set()
+        writer.join()
+    acknowledged = {key for writer in writers for key in writer.keys}
+    for index in range(3):
+        entries = cluster.call(
+            index, "kv/range", key="bG9hZC8=", range_end="bG9hZDA=", keys_only=True
+        )["kvs"]
+        lost = acknowledged - {entry["key"] for entry in entries}
+        assert not lost, f"node {index + 1} lost {len(lost)} acknowledged writes"
+    held.unlink()
+    assert holder.wait(60) == 0 and waiter.wait(60) == 0 and stolen.exists()

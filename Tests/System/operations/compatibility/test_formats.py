@@ -1,9 +1,6 @@
-#!/usr/bin/env python3
 """Checks that this build works with the data directory, backup, and client of every release.
 
-usage: formats.py [--record]
-
-Each directory in Releases holds what that release produced:
+Each directory in Tests/Compatibility/Releases holds what that release produced:
 
   data.tar.gz   the data directory of a killed node, with a snapshot and later log entries
   backup.roost  a backup of the same state
@@ -16,26 +13,32 @@ Each directory in Releases holds what that release produced:
   messages.txt  a sample of everything that members exchange, for FrozenTrafficTests
   leader.txt    what a leader sent to a new follower, and the state that the follower reached
 
---record adds the directory for this build's version, and never replaces one. ROOST_BIN overrides
-the directory of the programs.
+--record-release adds the directory for this build's version, and never replaces one.
 """
 
+import contextlib
 import json
-import os
+import shutil
 import socket
 import struct
-import subprocess
-import sys
 import tarfile
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
+import pytest
 
-from native_client import Connection, Session, acquire, fenced_put, get, prefix16, put, release
-from node_processes import BIN, RoostCluster
+from support.native_client import (
+    Connection,
+    Session,
+    acquire,
+    fenced_put,
+    get,
+    prefix16,
+    put,
+    release,
+)
+from support.node_processes import BIN, ROOT, RoostCluster
+from support.programs import run, run_program
 
-RELEASES = Path(__file__).with_name("Releases")
+RELEASES = ROOT / "Tests/Compatibility/Releases"
 FLAGS = ["--segment-size", "16MiB", "--snapshot-threshold", "1MiB", "--no-busy-poll"]
 PASSWORD = "correct-horse"
 
@@ -97,10 +100,6 @@ class Node(RoostCluster):
             rows = map(json.loads, self.admin(*command, "-o", "jsonl").splitlines())
             state[command[0]] = [{name: row.get(name) for name in names} for row in rows]
         return state
-
-    def check_state(self, expected, source):
-        for name, actual in self.state().items():
-            assert actual == expected[name], f"{source}: expected {expected[name]}, got {actual}"
 
 
 def populate(node):
@@ -182,19 +181,13 @@ def record_with_swift(directory):
         "ROOST_RECORD_LEADER": directory / "leader.txt",
     }
     tests = "FrozenLogTests/generatedLog|Frozen(Application|Recipe|Traffic)Tests"
-    subprocess.run(
-        ["swift", "test", "--filter", tests],
-        check=True,
-        cwd=Path(__file__).resolve().parents[2],
-        env={**os.environ, **paths, "ROOST_EXTENDED_TESTS": "1"},
-    )
+    run_program("swift", "test", "--filter", tests, env=paths | {"ROOST_EXTENDED_TESTS": "1"})
     for path in paths.values():
         assert path.is_file(), f"no test wrote {path}"
 
 
 def record(directory):
-    directory.mkdir(parents=True)
-    record_with_swift(directory.resolve())
+    record_with_swift(directory)
     with Node() as node:
         token, session, fence = populate(node)
         retry = session.request(b"\4\0" + prefix16(b"app/counter") + b"\0" + struct.pack("<q", 1))
@@ -212,33 +205,50 @@ def record(directory):
     (directory / "session.txt").write_text("\n".join(lines) + "\n")
 
 
-def check(directory):
-    state = json.loads((directory / "state.json").read_text())
-    recorded = (directory / "session.txt").read_text().splitlines()
-    frames = [
-        (int(line.split()[1]), bytes.fromhex(line.split()[2]))
-        for line in recorded
-        if line[0] == ">"
-    ]
+def read_state(directory):
+    return json.loads((directory / "state.json").read_text())
+
+
+def read_session(directory):
+    """Returns the lines of session.txt, and the frames that the client sent."""
+    lines = (directory / "session.txt").read_text().splitlines()
+    sent = [line.split() for line in lines if line[0] == ">"]
+    return lines, [(int(kind), bytes.fromhex(body)) for _, kind, body in sent]
+
+
+each_release = pytest.mark.parametrize(
+    "directory", sorted(RELEASES.iterdir()), ids=lambda path: path.name
+)
+
+
+@each_release
+def test_serves_data_directory_and_client_of_release(directory):
+    recorded, frames = read_session(directory)
     with Node(autostart=False) as node:
         node.start_from(directory / "data.tar.gz")
-        node.check_state(state, "data directory")
-        for expected, actual in zip(recorded, converse(node, frames), strict=True):
-            assert actual == expected, f"expected {expected}, got {actual}"
+        assert node.state() == read_state(directory)
+        assert converse(node, frames) == recorded
+
+
+@each_release
+def test_restores_backup_of_release(directory):
+    _, (anonymous_read, login, *_) = read_session(directory)
     with Node(init_flags=["--restore", directory / "backup.roost"]) as node:
-        node.check_state(state, "backup")
-        # The first two frames are an anonymous read and the login.
+        assert node.state() == read_state(directory)
         connection = Connection(node.endpoints[0])
-        codes = [connection.call(*frame)[:2] for frame in (frames[0], frames[1], frames[0])]
-        assert codes == [b"\x25\0", b"\0\0", b"\0\0"], f"the backup has other users: {codes}"
-    print(f"formats of {directory.name}: passed")
+        codes = [connection.call(*frame)[:2] for frame in (anonymous_read, login, anonymous_read)]
+        assert codes == [b"\x25\0", b"\0\0", b"\0\0"], "the backup has other users"
 
 
-version = subprocess.check_output([BIN / "kvctl", "version"], text=True).split()[-1]
-current = RELEASES / version.removesuffix("+debug")
-if sys.argv[1:] == ["--record"]:
-    record(current)
-if not current.is_dir():
-    sys.exit(f"version {current.name} has no fixtures; add them with --record")
-for release_directory in sorted(RELEASES.iterdir()):
-    check(release_directory)
+def test_current_release_has_fixtures(pytestconfig):
+    directory = RELEASES / run(BIN / "kvctl", "version").split()[-1].removesuffix("+debug")
+    if pytestconfig.getoption("record_release"):
+        directory.mkdir()
+        with contextlib.ExitStack() as on_failure:
+            on_failure.callback(shutil.rmtree, directory)
+            record(directory)
+            # The directory didn't exist when these tests were collected.
+            test_serves_data_directory_and_client_of_release(directory)
+            test_restores_backup_of_release(directory)
+            on_failure.pop_all()
+    assert directory.is_dir(), "add this version's fixtures with --record-release"

@@ -1,22 +1,17 @@
-#!/usr/bin/env python3
-"""Checks the commands, options, HTTP schema, and metrics against the lists in Interfaces.
+"""Checks the commands, options, HTTP schema, and metrics against Tests/Compatibility/Interfaces.
 
-Tests/Lint/docc.sh checks the Swift API. ROOST_BIN overrides the directory of the programs.
+Tests/Lint/docc.sh checks the Swift API.
 """
 
-import http.client
+import contextlib
 import json
 import re
-import ssl
 import subprocess
-import sys
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
+import pytest
 
-import frozen
-from node_processes import BIN, ROOT, STABLE_LEADER, RoostCluster, wait_until
+from support import frozen
+from support.node_processes import BIN, ROOT, STABLE_LEADER, RoostCluster, wait_until
 
 
 def output(program, *arguments):
@@ -147,36 +142,44 @@ def metrics(text):
 
 
 def fetch(cluster, path):
-    context = ssl.create_default_context(cafile=cluster.tls.ca)
-    context.load_cert_chain(cluster.tls.certificate, cluster.tls.key)
-    connection = http.client.HTTPSConnection(cluster.endpoints[cluster.leader()], context=context)
-    connection.request("GET", path)
-    return connection.getresponse().read().decode()
+    with contextlib.closing(cluster.http_connection(cluster.leader())) as connection:
+        connection.request("GET", path)
+        return connection.getresponse().read().decode()
 
 
-def main():
-    reference = re.sub("<!--.*?-->", "", (ROOT / "Docs/reference/KVCTL.md").read_text(), flags=re.S)
-    variables = re.findall(r"\bROOST_[A-Z_]*[A-Z]", reference)
-    problems = frozen.compare("kvctl", {*kvctl_commands(), *variables} - {"kvctl init --salvage"})
-    kvd_options = set(options("kvd", output("kvd", "--help"))) - {
-        "kvd --fault-file",
-        "kvd --salvage",
-    }
-    problems += frozen.compare("kvd", kvd_options)
+def check_frozen(name, lines):
+    __tracebackhide__ = True
+    if problems := frozen.compare(name, lines):
+        pytest.fail("\n".join(problems))
+
+
+@pytest.fixture(scope="module")
+def cluster():
     # Only a leader with TLS, peers, and a snapshot has every metric.
     flags = [*STABLE_LEADER, "--snapshot-threshold", "1MiB"]
     with RoostCluster(2, flags, is_secure=True) as cluster:
-
-        def page_with_snapshot():
-            cluster.kvctl("put", "filler", "x" * 100_000)
-            page = fetch(cluster, "/metrics")
-            return "roost_last_snapshot" in page and "roost_certificate" in page and page
-
-        problems += frozen.compare("metrics", metrics(wait_until(page_with_snapshot, "a snapshot")))
-        problems += frozen.compare(
-            "http", http_schema(json.loads(fetch(cluster, "/v1/openapi.json")))
-        )
-    sys.exit("\n".join(problems) or print("interfaces: passed"))
+        yield cluster
 
 
-main()
+def test_kvctl_commands_are_frozen():
+    reference = re.sub("<!--.*?-->", "", (ROOT / "Docs/reference/KVCTL.md").read_text(), flags=re.S)
+    variables = re.findall(r"\bROOST_[A-Z_]*[A-Z]", reference)
+    check_frozen("kvctl", {*kvctl_commands(), *variables} - {"kvctl init --salvage"})
+
+
+def test_kvd_options_are_frozen():
+    lines = set(options("kvd", output("kvd", "--help")))
+    check_frozen("kvd", lines - {"kvd --fault-file", "kvd --salvage"})
+
+
+def test_metrics_are_frozen(cluster):
+    def page_with_snapshot():
+        cluster.kvctl("put", "filler", "x" * 100_000)
+        page = fetch(cluster, "/metrics")
+        return "roost_last_snapshot" in page and "roost_certificate" in page and page
+
+    check_frozen("metrics", metrics(wait_until(page_with_snapshot, "a snapshot")))
+
+
+def test_http_schema_is_frozen(cluster):
+    check_frozen("http", http_schema(json.loads(fetch(cluster, "/v1/openapi.json"))))

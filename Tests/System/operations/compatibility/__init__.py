@@ -1,0 +1,1 @@
+"""The frozen interfaces and release fixtures in Tests/Compatibility."""

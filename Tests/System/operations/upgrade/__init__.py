@@ -1,0 +1,1 @@
+"""A rolling upgrade to a build with a new feature level."""
