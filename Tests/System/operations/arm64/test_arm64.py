@@ -1,24 +1,20 @@
-#!/usr/bin/env python3
 """Runs x86-64 members and emulated arm64 members in one cluster, with TLS and authentication.
 
-usage: arm64_cluster.py SDK ARM64_BIN_DIR
-
-`.ci/run arm64` creates both directories. Needs qemu-user.
+`.ci/run arm64` installs the SDK and builds the arm64 programs.
 """
 
 import base64
 import json
 import shlex
 import ssl
-import sys
-import tempfile
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
+import pytest
 
-import resp
-from node_processes import BIN, RoostCluster, wait_until
+from support import resp
+from support.node_processes import BIN, ROOT, RoostCluster, wait_until
+from support.prerequisites import require_file, require_installed
+
+pytestmark = [pytest.mark.nightly, pytest.mark.requires("qemu-aarch64")]
 
 FLAGS = [
     *("--segment-size", "16MiB", "--snapshot-threshold", "1MiB"),
@@ -74,24 +70,40 @@ def make_keys(generation):
     return {f"data/é{number}": f"{generation}ÿ" * number**2 for number in range(1, 60)}
 
 
-def write_launchers(directory, sdk, bin_dir):
+@pytest.fixture
+def x86():
+    return BIN.resolve()
+
+
+@pytest.fixture
+def arm(tmp_path):
+    """A directory of scripts that run the arm64 programs under QEMU."""
+    sdk = require_installed("arm64-sdk")
     for name in ("kvd", "kvctl"):
-        command = ["qemu-aarch64", "-cpu", "neoverse-n1", "-L", str(sdk), str(bin_dir / name)]
-        (directory / name).write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
-        (directory / name).chmod(0o755)
+        program = require_file(ROOT / ".build/arm64/debug" / name, "`.ci/run arm64` builds it")
+        command = ["qemu-aarch64", "-cpu", "neoverse-n1", "-L", str(sdk), str(program.resolve())]
+        (tmp_path / name).write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
+        (tmp_path / name).chmod(0o755)
+    return tmp_path
 
 
-def check_replication(cluster, x86, arm):
+@pytest.fixture
+def cluster(cleanup, x86, arm):
+    """One x86-64 member and two arm64 members, of which the first leads, with some keys."""
+    cluster = cleanup.enter_context(MixedCluster([x86, arm, arm]))
     cluster.admin(arm, "member", "lead", "2")
     cluster.write(arm, make_keys(1))
+    return cluster
+
+
+def use_lock(cluster, x86):
     # `kvctl lock` executes itself, which fails under QEMU without binfmt_misc.
     cluster.bin_dir = x86
     fence = cluster.kvctl("lock", "job", "--timeout", "120s", "--", "printenv", "ROOST_FENCE")
-    assert fence == "1\n", fence
-    cluster.verify(x86, make_keys(1))
+    assert fence == "1\n"
 
 
-def check_other_protocols(cluster, x86, arm):
+def use_other_protocols(cluster):
     context = ssl.create_default_context(cafile=cluster.tls.ca)
     context.load_cert_chain(cluster.tls.certificate, cluster.tls.key)
     results = []
@@ -103,11 +115,34 @@ def check_other_protocols(cluster, x86, arm):
         text = base64.b64encode(f"etcd/é{index}".encode()).decode()
         cluster.call(index, "kv/put", key=text, value=text)
         assert cluster.call(1 - index, "kv/range", key=text)["kvs"][0]["value"] == text
-    assert results[0] == results[1] and results[0][1] == b"-61", results
+    assert results[0] == results[1]
+    assert results[0][1] == b"-61"
+
+
+def add_history(cluster, x86):
+    """Adds other kinds of state, replaces the keys, and waits for each node's snapshot."""
+    use_lock(cluster, x86)
+    use_other_protocols(cluster)
+    cluster.write(x86, make_keys(2))
+    for _ in range(3):
+        cluster.admin(x86, "put", "padding", "-", stdin="x" * 400_000)
+    for index in range(3):
+        wait_until(lambda: list(cluster.data(index).glob("*.snapshot")), "a snapshot")
+
+
+def test_arm64_leader_replicates_keys_and_locks(cluster, x86):
+    use_lock(cluster, x86)
     cluster.verify(x86, make_keys(1))
 
 
-def check_failover(cluster, x86, arm):
+def test_architectures_agree_on_redis_and_etcd_requests(cluster, x86):
+    use_other_protocols(cluster)
+    cluster.verify(x86, make_keys(1))
+
+
+def test_arm64_leader_rejoins_after_failover(cluster, x86, arm):
+    use_lock(cluster, x86)
+    use_other_protocols(cluster)
     cluster.admin(x86, "member", "lead", "2")
     cluster.kill(1)
     cluster.leader()
@@ -116,11 +151,8 @@ def check_failover(cluster, x86, arm):
     cluster.verify(arm, make_keys(2))
 
 
-def check_exchanged_directories(cluster, x86, arm):
-    for _ in range(3):
-        cluster.admin(x86, "put", "padding", "-", stdin="x" * 400_000)
-    for index in range(3):
-        wait_until(lambda: list(cluster.data(index).glob("*.snapshot")), "a snapshot")
+def test_architectures_exchange_data_directories(cluster, x86, arm):
+    add_history(cluster, x86)
     for index in range(3):
         cluster.kill(index)
     cluster.member_programs = [arm, x86, x86]
@@ -129,34 +161,14 @@ def check_exchanged_directories(cluster, x86, arm):
     cluster.verify(x86, make_keys(2))
 
 
-def check_exchanged_backups(cluster, x86, arm):
+def test_architectures_exchange_backups(cluster, x86, arm):
+    add_history(cluster, x86)
+    # The x86-64 member creates the first backup.
     backup = cluster.home / "backup"
-    cluster.admin(x86, "member", "lead", "2")
-    cluster.admin(x86, "backup", "create", backup, "--endpoints", cluster.endpoints[1])
+    cluster.admin(x86, "member", "lead", "1")
+    cluster.admin(x86, "backup", "create", backup, "--endpoints", cluster.endpoints[0])
     for programs in (arm, x86):
         with MixedCluster([programs] * 3, init_flags=["--restore", backup]) as restored:
             restored.verify(programs, make_keys(2))
             backup.unlink()
             restored.admin(programs, "backup", "create", backup)
-
-
-def main():
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    with tempfile.TemporaryDirectory() as launchers:
-        x86, arm = BIN.resolve(), Path(launchers)
-        write_launchers(arm, *(Path(path).resolve() for path in sys.argv[1:]))
-        with MixedCluster([x86, arm, arm]) as cluster:
-            for check in (
-                check_replication,
-                check_other_protocols,
-                check_failover,
-                check_exchanged_directories,
-                check_exchanged_backups,
-            ):
-                check(cluster, x86, arm)
-                print(f"{check.__name__}: passed", flush=True)
-
-
-if __name__ == "__main__":
-    main()
