@@ -1,13 +1,9 @@
-#!/usr/bin/env python3
 """Fills a cluster with real memory and disk limits until it rejects writes, and then recovers it.
 
-usage: limits.py [--bin DIR] [--memory MIB] [--disk MIB] [VALUE_SIZE ...]
-
-It also lets strangers flood a secure cluster's sockets. Needs root, because each node runs in a
-memory cgroup with its data on a loop device.
+Strangers also flood a secure cluster's sockets. Each node runs in a memory cgroup, with its data on
+a loop device.
 """
 
-import argparse
 import concurrent.futures
 import contextlib
 import ctypes
@@ -15,76 +11,48 @@ import hashlib
 import itertools
 import os
 import re
-import resource
 import shutil
 import socket
 import ssl
 import struct
 import subprocess
-import sys
 import time
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+import pytest
 
-from node_processes import BIN, RoostCluster, spawn, wait_until
+from support.node_processes import BIN, RoostCluster, spawn, wait_until
 
+from .redis_client import Redis, Rejected
+
+pytestmark = [
+    pytest.mark.nightly,
+    pytest.mark.root,
+    pytest.mark.requires("mkfs.ext4"),
+    pytest.mark.usefixtures("max_descriptors"),
+]
+
+# The limits of each node.
+MEMORY_MIB, DISK_MIB = 512, 2048
 FLAGS = ["--no-busy-poll", "--heartbeat-interval", "100ms", "--election-timeout", "1s"]
 IS_CGROUP_V1 = os.path.isdir("/sys/fs/cgroup/memory")
 WRITERS = 8
 
 
-class Rejected(Exception):
-    """An error reply."""
-
-
-class Redis:
-    """A minimal Redis client."""
-
-    def __init__(self, port):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=120)
-        self.file = self.socket.makefile("rb")
-
-    def __call__(self, *words):
-        words = [word if isinstance(word, bytes) else str(word).encode() for word in words]
-        body = b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
-        self.socket.sendall(b"*%d\r\n" % len(words) + body)
-        return self.read()
-
-    def read(self):
-        line = self.file.readline()
-        if not line:
-            raise ConnectionError("connection closed")
-        kind, rest = line[:1], line[1:-2]
-        if kind == b"-":
-            raise Rejected(rest.decode())
-        if kind == b"+":
-            return rest
-        count = int(rest)
-        if kind == b":":
-            return count
-        if count < 0:
-            return None
-        return (
-            [self.read() for _ in range(count)] if kind == b"*" else self.file.read(count + 2)[:-2]
-        )
-
-
 class Machine:
     """A memory cgroup and a small file system, in which one node runs."""
 
-    def __init__(self, nodes, index, options, cleanup):
+    def __init__(self, nodes, index, cleanup):
         self.nodes, self.index, self.port = nodes, index, nodes.ports[index]
         volume, image = nodes.data(index).parent, nodes.home / f"{index}.img"
-        subprocess.run(["truncate", "-s", f"{options.disk}M", image], check=True)
+        subprocess.run(["truncate", "-s", f"{DISK_MIB}M", image], check=True)
         subprocess.run(["mkfs.ext4", "-q", "-m", "0", image], check=True)
         subprocess.run(["mount", "-o", "loop", image, volume], check=True)
         cleanup.callback(subprocess.run, ["umount", "-l", volume])
         self.cgroup = Path("/sys/fs/cgroup", "memory" * IS_CGROUP_V1, f"{nodes.home.name}-{index}")
         self.cgroup.mkdir()
         cleanup.callback(self.cgroup.rmdir)
-        self.limit_memory(options.memory)
+        self.limit_memory(MEMORY_MIB)
         if IS_CGROUP_V1:
             # Version 1 counts sockets separately, and only if they have a limit.
             (self.cgroup / "memory.kmem.tcp.limit_in_bytes").write_text(str(1 << 40))
@@ -168,10 +136,10 @@ def verify(machine, size, batches):
         assert client("MGET", *keys) == [value_of(key, size) for key in keys], f"batch {batch}"
 
 
-def create_machines(count, options, cleanup, is_secure=False):
-    nodes = RoostCluster(count, FLAGS, options.bin, is_secure, autostart=False)
+def create_machines(count, cleanup, is_secure=False):
+    nodes = RoostCluster(count, FLAGS, is_secure=is_secure, autostart=False)
     cleanup.enter_context(nodes)
-    return [Machine(nodes, index, options, cleanup) for index in range(count)]
+    return [Machine(nodes, index, cleanup) for index in range(count)]
 
 
 def overwrite_during_snapshots(machines, size, batches):
@@ -182,27 +150,28 @@ def overwrite_during_snapshots(machines, size, batches):
         assert not errors, errors
 
 
-def restore(spare, backup, options):
+def restore(spare, backup):
     """Starts a node from a backup, after checking that it fails cleanly with too little memory."""
-    spare.limit_memory(options.memory // 4)
+    spare.limit_memory(MEMORY_MIB // 4)
     spare.start("--restore", backup)
     status = spare.nodes.processes.pop(0).wait(120)
     log = spare.nodes.log(0).read_text()
     assert status > 0 and "need a node with" in log, (status, log)
     assert not list(spare.nodes.data(0).glob("*.snapshot*")), "the failed restore left a snapshot"
-    spare.limit_memory(options.memory)
+    spare.limit_memory(MEMORY_MIB)
     spare.start("--restore", backup)
 
 
-def check(options, size, cleanup):
-    machines = create_machines(3, options, cleanup)
-    kvctl = [options.bin / "kvctl", "--endpoints", ",".join(machines[0].nodes.endpoints)]
+@pytest.mark.parametrize("size", [100, 9_000, 1_000_000], ids="{}-byte-values".format)
+def test_recovers_cluster_that_is_full_under_memory_and_disk_limits(size, cleanup):
+    machines = create_machines(3, cleanup)
+    kvctl = [BIN / "kvctl", "--endpoints", ",".join(machines[0].nodes.endpoints)]
     start = time.monotonic()
 
     def report(step, nodes=machines):
         peaks = [machine.peak_mib() for machine in nodes]
         print(f"  {time.monotonic() - start:4.0f} s  {step}; peak memory {peaks} MiB", flush=True)
-        assert max(peaks) < options.memory, "a node and its sockets exceeded the memory limit"
+        assert max(peaks) < MEMORY_MIB, "a node and its sockets exceeded the memory limit"
 
     for machine in machines:
         machine.start()
@@ -248,12 +217,12 @@ def check(options, size, cleanup):
         verify(machine, size, batches)
     report("restarted")
 
-    [spare] = create_machines(1, options, cleanup)
+    [spare] = create_machines(1, cleanup)
     backup = spare.nodes.home / "backup"
     subprocess.run(
         spare.confined(*kvctl, "backup", "create", backup, "--rate", "200MiB"), check=True
     )
-    restore(spare, backup, options)
+    restore(spare, backup)
     verify(spare, size, batches)
     report("restored a backup", [spare])
     spare.kill()
@@ -316,15 +285,17 @@ def flood_out_of_order(port, _):
 
 
 FLOODS = {
-    "queued input": flood_queue,
-    "out-of-order input": flood_out_of_order,
-    "unread output": flood_with_output,
+    "queued-input": flood_queue,
+    "out-of-order-input": flood_out_of_order,
+    "unread-output": flood_with_output,
 }
 
 
-def check_strangers(options, flood, cleanup):
+@pytest.mark.requires("openssl")
+@pytest.mark.parametrize("flood", FLOODS.values(), ids=list(FLOODS))
+def test_strangers_cannot_fill_socket_buffers(flood, cleanup):
     """Checks that a flood takes little of the leader's memory, and lets a member and a user in."""
-    machines = create_machines(3, options, cleanup, is_secure=True)
+    machines = create_machines(3, cleanup, is_secure=True)
     nodes = machines[0].nodes
     nodes.client_flags = []
     for machine in machines:
@@ -342,28 +313,4 @@ def check_strangers(options, flood, cleanup):
     nodes.kvctl("put", "key", "value", "--timeout", "60s")
     peak = max(peak, leader.socket_mib())
     print(f"  sockets took {peak} MiB, and the node {leader.peak_mib()} MiB in all", flush=True)
-    assert peak < options.memory / 4, "strangers filled the node's sockets"
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("sizes", type=int, nargs="*", default=[100, 9_000, 1_000_000])
-    parser.add_argument("--bin", type=Path, default=BIN)
-    parser.add_argument("--memory", type=int, default=512, help="MiB of memory per node")
-    parser.add_argument("--disk", type=int, default=2048, help="MiB of disk per node")
-    options = parser.parse_args()
-    descriptor_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptor_limit, descriptor_limit))
-    for name, flood in FLOODS.items():
-        print(f"strangers with {name}", flush=True)
-        with contextlib.ExitStack() as cleanup:
-            check_strangers(options, flood, cleanup)
-    for size in options.sizes:
-        print(f"values of {size} bytes", flush=True)
-        with contextlib.ExitStack() as cleanup:
-            check(options, size, cleanup)
-    print("passed")
-
-
-if __name__ == "__main__":
-    main()
+    assert peak < MEMORY_MIB / 4, "strangers filled the node's sockets"

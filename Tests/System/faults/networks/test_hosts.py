@@ -1,10 +1,4 @@
-#!/usr/bin/env python3
-"""Runs nodes and clients on hosts that differ from a developer's machine.
-
-usage: hosts.py [CASE ...]
-
-Needs root, because each case has its own network and mount namespaces.
-"""
+"""Runs nodes and clients on hosts that differ from a developer's machine."""
 
 import concurrent.futures
 import contextlib
@@ -17,30 +11,31 @@ import socket
 import socketserver
 import struct
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path[1:1] = [
-    str(Path(__file__).resolve().parents[3] / directory)
-    for directory in ("Tests/Interop/support", "Sources/Clients/Python")
-]
-
+import pytest
 import roost
 
-from node_processes import BIN, STABLE_LEADER, RoostCluster, spawn, wait_until
-from virtual_network import CLIENT, DistantCluster
+from support.node_processes import BIN, STABLE_LEADER, RoostCluster, spawn, wait_until
+from support.programs import run
+from support.virtual_network import CLIENT, DistantCluster
+
+pytestmark = [
+    pytest.mark.nightly,
+    pytest.mark.root,
+    pytest.mark.unshare("--net", "--mount"),
+    pytest.mark.requires("ip", "ss", "openssl"),
+]
 
 NAMED_ENDPOINTS = [f"node{number}.test:741{number}" for number in (1, 2, 3)]
-CASES = {}
 
 
-def case(function):
-    CASES[function.__name__] = function
-    return function
+@pytest.fixture(autouse=True)
+def loopback():
+    shell("ip link set lo up")
 
 
 def shell(command):
@@ -119,13 +114,17 @@ def python_client(nodes):
     return roost.Client(nodes.endpoints, **(nodes.tls._asdict() if nodes.tls else {}))
 
 
+def kvctl_without_timeout(nodes, *arguments):
+    """Runs kvctl as an operator would. With a timeout, it would keep retrying."""
+    run(BIN / "kvctl", *arguments, env=nodes.admin_environment | {"ROOST_TIMEOUT": ""})
+
+
 def check_clients(nodes):
     commands = ["status", "member list", "member priority 1 2", "put k v", "backup create file"]
     commands += ["setting list", "lock name -- true"]
     with concurrent.futures.ThreadPoolExecutor(len(commands)) as pool:
         list(pool.map(lambda line: nodes.kvctl("--timeout", "30s", *line.split()), commands))
-    # An operator's first command has no timeout.
-    nodes.kvctl("status")
+    kvctl_without_timeout(nodes, "status")
     client = python_client(nodes)
     with client.lock("name"):
         assert client.get("k").value == b"v"
@@ -136,8 +135,7 @@ def restart(nodes, index):
     nodes.start(index)
 
 
-@case
-def slow_name_server():
+def test_works_with_slow_name_server():
     names = NameServer("127.0.0.1")
     with NamedCluster() as nodes:
         names.delay = 5
@@ -147,8 +145,7 @@ def slow_name_server():
         check_clients(nodes)
 
 
-@case
-def empty_node_answers_first():
+def test_replaces_member_when_empty_node_answers_first():
     names = NameServer("127.0.0.1")
     replace_file("/etc/hosts", "127.0.0.1 localhost node1.test")
     with NamedCluster() as nodes:
@@ -160,8 +157,7 @@ def empty_node_answers_first():
         nodes.kvctl("member", "replace", "1", "--yes", "--timeout", "1m")
 
 
-@case
-def failed_name_server():
+def test_keeps_working_after_name_server_fails():
     names = NameServer("127.0.0.1")
     with NamedCluster() as nodes:
         client = python_client(nodes)
@@ -175,23 +171,20 @@ def failed_name_server():
             nodes.processes[index].send_signal(signal.SIGCONT)
 
 
-@case
-def ipv6_only():
+def test_works_with_only_ipv6():
     NameServer("::1")
     with NamedCluster() as nodes:
         check_clients(nodes)
 
 
-@case
-def ipv6_disabled():
+def test_works_with_ipv6_disabled():
     Path("/proc/sys/net/ipv6/conf/all/disable_ipv6").write_text("1")
     NameServer("::1", "127.0.0.1")
     with NamedCluster() as nodes:
         check_clients(nodes)
 
 
-@case
-def dead_first_address():
+def test_skips_dead_first_address():
     shell("ip link add dead up type veth peer name other && ip link set other up")
     shell("ip link set dead arp off && ip address add 2001:db8::1/64 dev dead nodad")
     NameServer("2001:db8::2", "127.0.0.1")
@@ -200,28 +193,26 @@ def dead_first_address():
         check_clients(nodes)
 
 
-@case
-def distant_client():
+def test_serves_distant_client():
     with DistantCluster(3, lambda *_: 0, flags=STABLE_LEADER, is_secure=True) as nodes:
         with nodes.network.delaying([CLIENT], range(3), 0.6):
             check_clients(nodes)
 
 
-@case
-def proxy_with_idle_timeout():
+def test_works_through_proxy_with_idle_timeout():
     with RoostCluster(1) as nodes:
         endpoint = f"127.0.0.1:{Proxy(nodes.ports[0]).server_address[1]}"
         client = roost.Client(endpoint)
         with client.lock("a", ttl=15), client.mirror("k") as mirror:
             waiter = spawn([BIN / "kvctl", "--endpoints", endpoint, "lock", "a", "--", "true"])
-            nodes.kvctl("--endpoints", endpoint, "lock", "b", "--ttl", "15s", "--", "sleep", "20")
+            command = "lock b --ttl 15s -- sleep 20".split()
+            kvctl_without_timeout(nodes, "--endpoints", endpoint, *command)
             client.put("k", "v")
             wait_until(lambda: "k" in mirror, "the change")
         assert waiter.wait(60) == 0
 
 
-@case
-def keepalive_on_every_connection():
+def test_enables_keepalive_on_every_connection():
     with RoostCluster(3) as nodes:
         spawn([BIN / "kvctl", "--endpoints", nodes.endpoints[0], "lock", "a", "--", "sleep", "9"])
         client = python_client(nodes)
@@ -234,8 +225,7 @@ def keepalive_on_every_connection():
         wait_until(all_have_timers, "keepalive timers", timeout=9)
 
 
-@case
-def cpu_quota():
+def test_works_under_cpu_quota():
     """Gives each node a tenth of a core, for which the kernel stops it for 90 ms at a time."""
     is_v1 = os.path.isdir("/sys/fs/cgroup/cpu")
     with contextlib.ExitStack() as cleanup, RoostCluster(3) as nodes:
@@ -251,8 +241,7 @@ def cpu_quota():
             check_clients(nodes)
 
 
-@case
-def restricted_account():
+def test_runs_in_restricted_account():
     """Uses a read-only root, an unknown user without a home, and a volume's top directory."""
     with RoostCluster(1, autostart=False) as nodes:
         for name in ("kvd", "kvctl"):
@@ -274,8 +263,7 @@ def restricted_account():
             nodes.kill(0)
 
 
-@case
-def stopped_log_reader():
+def test_keeps_serving_with_stopped_log_reader():
     reader, writer = os.pipe()
     size = fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)
     os.write(writer, bytes(size))
@@ -285,38 +273,19 @@ def stopped_log_reader():
         check_clients(nodes)
         os.read(reader, size)
         node.terminate()
-        assert node.wait(30) == 0 and b"dropped" in os.read(reader, size)
+        assert node.wait(30) == 0
+        assert b"dropped" in os.read(reader, size)
 
 
-@case
-def closed_standard_streams():
+def test_starts_with_closed_standard_streams():
     with RoostCluster(1, autostart=False) as nodes:
         nodes.start(0, wrapper=["sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh"])
         nodes.wait_until_ready(30)
         assert os.readlink(f"/proc/{nodes.processes[0].pid}/fd/2") == "/dev/null"
 
 
-@case
-def file_size_limit():
+def test_exits_with_74_at_file_size_limit():
     with RoostCluster(1, autostart=False) as nodes:
         nodes.start(0, wrapper=["prlimit", "--fsize=100000"])
-        assert nodes.processes[0].wait(60) == 74 and "errno 27" in nodes.log(0).read_text()
-
-
-def main():
-    if sys.argv[1:2] == ["--isolated"]:
-        shell("ip link set lo up")
-        return CASES[sys.argv[2]]()
-    failed = []
-    for name in sys.argv[1:] or CASES:
-        print(name, flush=True)
-        if subprocess.call(
-            ["unshare", "--net", "--mount", sys.executable, __file__, "--isolated", name]
-        ):
-            failed.append(name)
-    if failed:
-        sys.exit(f"error: failed on {', '.join(failed)}")
-
-
-if __name__ == "__main__":
-    main()
+        assert nodes.processes[0].wait(60) == 74
+        assert "errno 27" in nodes.log(0).read_text()

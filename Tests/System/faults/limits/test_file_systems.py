@@ -1,21 +1,16 @@
-#!/usr/bin/env python3
-"""Checks that a node keeps serving when another program fills its file system.
-
-usage: file_systems.py [TYPE ...]
-
-Needs root, because the data is on a loop device.
-"""
+"""Checks that a node keeps serving when another program fills its file system."""
 
 import contextlib
 import os
 import subprocess
-import sys
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+import pytest
 
-from node_processes import RoostCluster, wait_until
+from support.node_processes import RoostCluster, wait_until
+from support.prerequisites import require
+
+# The data is on a loop device.
+pytestmark = [pytest.mark.nightly, pytest.mark.root]
 
 
 def fill(path):
@@ -35,7 +30,10 @@ def accepts_put(nodes):
     return True
 
 
-def check(kind, nodes, cleanup):
+@pytest.mark.parametrize("kind", ["ext4", "xfs", "btrfs"])
+def test_keeps_serving_on_full_file_system(kind, cleanup):
+    require(f"mkfs.{kind}")
+    nodes = cleanup.enter_context(RoostCluster(1, autostart=False))
     volume = nodes.data(0).parent
     image = nodes.home / "image"
     subprocess.run(["truncate", "-s", "700M", image], check=True)
@@ -61,14 +59,3 @@ def check(kind, nodes, cleanup):
         assert nodes.kvctl("get", "kept", "--timeout", "30s").strip() == "value"
     (volume / "other").unlink()
     wait_until(lambda: accepts_put(nodes), "an accepted put")
-
-
-def main():
-    for kind in sys.argv[1:] or ["ext4", "xfs", "btrfs"]:
-        with RoostCluster(1, autostart=False) as nodes, contextlib.ExitStack() as cleanup:
-            check(kind, nodes, cleanup)
-        print(f"{kind}: passed", flush=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,27 +1,28 @@
-#!/usr/bin/env python3
 """Runs clusters with default settings on slow, distant, and lossy networks.
 
 On each network, batches of large writes must commit through every member without an election, and a
-frozen leader must then be replaced. Needs root, iproute2, and /dev/net/tun.
+frozen leader must then be replaced. The links need /dev/net/tun.
 """
 
-import argparse
 import itertools
 import shutil
 import signal
 import statistics
-import subprocess
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import NamedTuple
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+import pytest
 
-from node_processes import wait_until
-from virtual_network import DistantCluster
+from support.node_processes import wait_until
+from support.virtual_network import DistantCluster
+
+pytestmark = [
+    pytest.mark.nightly,
+    pytest.mark.root,
+    pytest.mark.unshare("--net"),
+    pytest.mark.requires("ip", "tc", "openssl"),
+]
 
 
 class Network(NamedTuple):
@@ -52,6 +53,7 @@ NETWORKS = {
     "three-regions": Network(round_trips=(70, 150, 220), loss=0.001, is_secure=True),
 }
 FLAGS = ["--no-busy-poll", "--segment-size", "16MiB"]
+LOAD_SECONDS = 60
 
 
 def timed(function, *arguments, **options):
@@ -67,7 +69,8 @@ def put(nodes, index, key, byte_count):
     nodes.kvctl(*options, "put", key, "-", stdin="x" * byte_count)
 
 
-def check_network(network, seconds):
+@pytest.mark.parametrize("network", NETWORKS.values(), ids=list(NETWORKS))
+def test_commits_large_writes_without_election_and_fails_over(network):
     # The relay needs large packets to keep up with a gigabit.
     mtu = 16_000 if network.megabits >= 1000 else 1500
     with (
@@ -87,7 +90,7 @@ def check_network(network, seconds):
         latency = statistics.median(
             timed(nodes.call, leader, "kv/put", key="aw==") for _ in range(9)
         )
-        end, slowest = time.monotonic() + seconds, 0
+        end, slowest = time.monotonic() + LOAD_SECONDS, 0
         for index in itertools.cycle(range(network.size)):
             writes = [
                 pool.submit(timed, put, nodes, index, f"k{number}", network.write_bytes)
@@ -105,13 +108,13 @@ def check_network(network, seconds):
         nodes.processes[leader].send_signal(signal.SIGSTOP)
         failover = timed(put, nodes, (leader + 1) % network.size, "after", 1)
         assert failover < 10, f"replacing a frozen leader took {failover:.1f} s"
-    return (
+    print(
         f"small put {latency * 1000:.0f} ms, slowest large batch {slowest:.1f} s, "
         f"failover {failover:.2f} s"
     )
 
 
-def check_snapshot():
+def test_sends_snapshot_once_over_slow_link():
     """Replaces a member over 10 Mbit/s, and checks that its snapshot is sent only once."""
     with DistantCluster(
         3, lambda *_: 0.002, flags=[*FLAGS, "--snapshot-threshold", "4MiB"]
@@ -138,43 +141,4 @@ def check_snapshot():
             size = max(path.stat().st_size for path in nodes.data(member).glob("*snap*"))
             replacement.result()
         assert size < received < 1.2 * size, f"a snapshot of {size} bytes took {received}"
-    return f"{received / size:.2f} times its size of {size / 1e6:.1f} MB"
-
-
-def main():
-    names = [*NETWORKS, "snapshot"]
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("cases", nargs="*", default=names, help=f"any of {', '.join(names)}")
-    parser.add_argument("--seconds", type=int, default=60, help="the time on each network")
-    parser.add_argument("--jobs", type=int, default=1, help="the number of cases to run at once")
-    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if unknown := set(options.cases) - set(names):
-        parser.error(f"unknown case: {', '.join(unknown)}")
-    if options.isolated:
-        [name] = options.cases
-        network = NETWORKS.get(name)
-        print(f"{name}: {check_network(network, options.seconds) if network else check_snapshot()}")
-        return
-
-    def fails(name):
-        return subprocess.call(
-            [
-                "unshare",
-                "--net",
-                sys.executable,
-                __file__,
-                name,
-                "--isolated",
-                f"--seconds={options.seconds}",
-            ]
-        )
-
-    with ThreadPoolExecutor(options.jobs) as pool:
-        failed = list(itertools.compress(options.cases, pool.map(fails, options.cases)))
-    if failed:
-        sys.exit(f"error: failed on {', '.join(failed)}")
-
-
-if __name__ == "__main__":
-    main()
+    print(f"the snapshot took {received / size:.2f} times its size of {size / 1e6:.1f} MB")

@@ -1,7 +1,4 @@
-#!/usr/bin/env python3
 """Fills each table to its documented limit, uses it, and empties it, next to a lock holder.
-
-usage: counts.py [CASE...]
 
 The holder must keep its lock, and each of its writes must succeed. Every node may use a quarter of
 the machine's memory, which lowers some limits.
@@ -11,18 +8,16 @@ import concurrent.futures
 import itertools
 import os
 import struct
-import sys
 import time
 import urllib.request
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
-sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "Sources/Clients/Python"))
+import pytest
 import roost
 
-from native_client import Connection, Session, crc32c, prefix16, put, release
-from node_processes import RoostCluster, wait_until
+from support.native_client import Connection, Session, crc32c, prefix16, put, release
+from support.node_processes import RoostCluster, wait_until
+
+pytestmark = pytest.mark.nightly
 
 BATCH_SIZE = 500
 FOREVER = 2**64 - 1
@@ -163,7 +158,8 @@ def jobs(load):
     return len(grants)
 
 
-def run(case):
+@pytest.mark.parametrize("case", [jobs, watches, locks, waiters, permits, leases])
+def test_lock_holder_keeps_writing_while_table_is_at_limit(case):
     with (
         concurrent.futures.ThreadPoolExecutor(1) as pool,
         RoostCluster(3, ["--no-busy-poll"], autostart=False) as nodes,
@@ -186,9 +182,3 @@ def run(case):
             f"write took {longest:.2f} s; {nodes.leader_and_term()[1] - first_term} elections",
             flush=True,
         )
-
-
-if __name__ == "__main__":
-    cases = {case.__name__: case for case in (jobs, watches, locks, waiters, permits, leases)}
-    for name in sys.argv[1:] or cases:
-        run(cases[name])

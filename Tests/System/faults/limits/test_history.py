@@ -1,26 +1,22 @@
-#!/usr/bin/env python3
 """Checks the default history at full size: it undoes a large deletion, and stays small otherwise.
 
-usage: history.py
-
-Takes about five minutes. The machine must support a quota of 3 GiB, which takes 8 GiB of memory and
-13 GB of free disk space.
+The machine must support a quota of 3 GiB, which takes 8 GiB of memory and 13 GB of free disk space.
 """
 
 import hashlib
 import json
 import re
 import subprocess
-import sys
 import time
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+import pytest
 
-from limits import Redis
+from support.node_processes import BIN, ENVIRONMENT, STABLE_LEADER, RoostCluster
 
-from node_processes import BIN, ENVIRONMENT, STABLE_LEADER, RoostCluster
+from .redis_client import Redis
+
+pytestmark = pytest.mark.nightly
 
 KEY_COUNT, VALUE_SIZE = 50_000, 10_000
 
@@ -42,7 +38,8 @@ def export(cluster, *options):
     return size, digest.hexdigest()
 
 
-def check_overwrites(key_count, size):
+@pytest.mark.parametrize("key_count, size", [(1000, 10_000), (100_000, 256)])
+def test_history_stays_small_during_overwrites(key_count, size):
     """Overwrites a small store with 1 GB, and checks the node's peak memory."""
     batch = 500_000 // (size + 256)
     with RoostCluster(1, STABLE_LEADER) as cluster:
@@ -55,7 +52,7 @@ def check_overwrites(key_count, size):
         assert peak <= 350
 
 
-def check_undo():
+def test_history_undoes_large_deletion():
     """Deletes 500 MB, keeps writing other keys, and gets the old ones back four minutes later."""
     with RoostCluster(1, STABLE_LEADER) as cluster:
         redis = Redis(cluster.ports[0])
@@ -75,10 +72,3 @@ def check_undo():
         subprocess.run(["bash", "-c", undo], env=ENVIRONMENT, check=True)
         assert redis("DBSIZE") == KEY_COUNT + 10
         print(f"exported {expected[0] // 10**6} MB four minutes after deleting them", flush=True)
-
-
-if __name__ == "__main__":
-    check_overwrites(1000, 10_000)
-    check_overwrites(100_000, 256)
-    check_undo()
-    print("passed")

@@ -1,0 +1,1 @@
+"""Tests with little memory or disk space, and with each table at its limit."""

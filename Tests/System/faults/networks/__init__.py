@@ -1,0 +1,1 @@
+"""Tests on slow and lossy networks, and on unusual hosts."""
