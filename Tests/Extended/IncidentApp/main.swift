@@ -1,5 +1,5 @@
-// The Swift applications of the incidents stage (Tests/Interop/incidents). They use only public
-// API, and read the client's settings from the environment.
+// The Swift applications of the incidents stage (Tests/System/faults/incidents). They use only
+// public API, and read the client's settings from the environment.
 //
 // usage: incidentapp lock|election|queue|mirror|writer NAME
 //        incidentapp job put|hold|register|follow NAME

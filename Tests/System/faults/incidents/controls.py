@@ -3,9 +3,10 @@
 import contextlib
 import subprocess
 
-from deployment import AFFECTED, HEALTHY, PASSWORD, USER, VOTERS, Deployment, host_name, run
-from node_processes import ENVIRONMENT, ETCD, spawn, wait_until
-from virtual_network import PORT
+from support.node_processes import ENVIRONMENT, spawn, wait_until
+from support.virtual_network import PORT
+
+from .deployment import AFFECTED, HEALTHY, PASSWORD, USER, VOTERS, Deployment, host_name, run
 
 PEER_PORT = 2380
 
@@ -34,7 +35,7 @@ class EtcdControl(Deployment):
     def command(self, index):
         return [
             *self.network.enter(self.hosts[index]),
-            ETCD,
+            "etcd",
             *self.member_flags(index),
             f"--listen-peer-urls=http://0.0.0.0:{PEER_PORT}",
             f"--listen-client-urls=https://0.0.0.0:{PORT}",

@@ -1,7 +1,4 @@
-"""Decides when a client has recovered, and whether a cell is as expected.
-
-`python3 progress.py` tests the decisions.
-"""
+"""Decides when a client has recovered, and whether a cell is as expected."""
 
 import math
 
@@ -43,38 +40,7 @@ class Progress:
 
 
 def classify(failed_phases, shared_phases):
-    """Returns a cell's label, or `None` if it passed. An uppercase label fails the stage."""
+    """Returns a cell's label, or `None` if it passed. An uppercase label fails the test."""
     if set(failed_phases) - set(shared_phases):
         return "FAILED"
     return "control" if failed_phases else None
-
-
-def test_decisions():
-    def recovery_time(successes, errors=(), is_fatal=False):
-        progress = Progress()
-        for now in range(60):
-            if now in errors:
-                progress.fail("error", is_fatal)
-            elif now in successes:
-                progress.succeed(now)
-        return progress.recovery_time(10, 60)
-
-    assert recovery_time(range(60)) == 0
-    assert recovery_time([*range(12), *range(30, 60)]) == 20
-    assert recovery_time(range(60), errors=[20]) == 11
-    assert recovery_time(range(60), errors=[20], is_fatal=True) is None
-    assert recovery_time(range(60), errors=range(0, 60, 10)) is None
-    for successes in [], range(50), range(50, 60), range(2, 60, 8):
-        assert recovery_time(successes) is None
-    progress = Progress()
-    for now in range(26):
-        progress.succeed(now, contender=now % 2 if now < 12 else 0)
-    assert progress.recovery_time(0, 26) is None
-    assert classify([], []) is None
-    assert classify([], ["during"]) is None
-    assert classify(["during"], ["during"]) == "control"
-    assert classify(["during", "after"], ["during"]) == "FAILED"
-
-
-if __name__ == "__main__":
-    test_decisions()

@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import os
 import re
 import signal
 import sys
@@ -11,17 +10,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-import psycopg2
+from support.node_processes import BIN
 
-from deployment import AFFECTED, PASSWORD, ROUTES, USER, VOTERS
-from node_processes import BIN, ROOT
-from shop import follow_reports, place_orders
-from trial import CLOCK_KEY, POLL_SECONDS
+from .deployment import AFFECTED, PASSWORD, ROUTES, USER, VOTERS
+from .shop import follow_reports, place_orders
+from .trial import CLOCK_KEY, POLL_SECONDS
 
-SWIFT_PROGRAM = os.getenv("ROOST_INCIDENT_APP") or ROOT / ".build/debug/incidentapp"
-SWIFT = ["stdbuf", "--output=L", SWIFT_PROGRAM]
-PYTHON_PATH = f"PYTHONPATH={ROOT}/Sources/Clients/Python:{os.getenv('PYTHONPATH', '')}"
-PYTHON = [PYTHON_PATH, sys.executable, "-B", Path(__file__).with_name("programs.py")]
+# The test copies incidentapp to the directory of the other programs.
+SWIFT = ["stdbuf", "--output=L", BIN / "incidentapp"]
+PYTHON = [sys.executable, "-B", Path(__file__).with_name("programs.py")]
 KVCTL = [BIN / "kvctl", "--timeout", "30s"]
 
 
@@ -176,6 +173,8 @@ def patroni_settings(app, directory):
 
 def patroni(app):
     """Requires a writable primary. An instance on a new host takes over the data directory."""
+    import psycopg2
+
     directory = app.nodes.home / "patroni"
     directory.mkdir(exist_ok=True)
     settings = directory / "patroni.yml"
@@ -210,7 +209,7 @@ def count_lost_jobs(app, host):
 
 class Client(NamedTuple):
     run: Callable
-    # The server against which `--control` runs the client.
+    # The server against which `--incident-control` runs the client.
     control: str | None = None
     # A client that reconnects to a random member needs several copies for a failure to be likely.
     copies: int = 1

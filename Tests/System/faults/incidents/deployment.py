@@ -14,10 +14,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from balancer import Balancer
-from node_processes import REQUEST_ERRORS, spawn, wait_until
-from secure_cluster import SecureCluster
-from virtual_network import CLIENT, PORT, address
+from support.node_processes import REQUEST_ERRORS, spawn, wait_until
+from support.secure_cluster import SecureCluster
+from support.virtual_network import CLIENT, PORT, address
+
+from .balancer import Balancer
 
 # The hosts. The clients start on the member AFFECTED, and the harness uses the member HEALTHY.
 HOSTS = range(8)
@@ -97,7 +98,7 @@ class Deployment(SecureCluster):
         self.token_file, self.backup = self.home / "app.token", self.home / "backup"
         # The members that CLUSTER_NAME stands for.
         self.published = set(VOTERS)
-        self.balancer, self.fault_file = None, None
+        self.balancer, self.disk_fault_file = None, None
         self.kvctl("setup", "--renew", "--san", f"{CLUSTER_NAME},{BALANCER_NAME}")
         self.hosts.append(SPARE)
         self.endpoints.append(self.endpoint(SPARE))
@@ -124,7 +125,8 @@ class Deployment(SecureCluster):
         return self.logs / f"node{index + 1}.log"
 
     def command(self, index):
-        flags = ["--fault-file", self.fault_file] if self.fault_file and index == AFFECTED else []
+        has_faults = self.disk_fault_file and index == AFFECTED
+        flags = ["--fault-file", self.disk_fault_file] if has_faults else []
         return [*super().command(index), *flags]
 
     def store(self, timeout=30):
@@ -194,9 +196,9 @@ class Deployment(SecureCluster):
     @contextlib.contextmanager
     def delaying_disk(self, milliseconds):
         """Delays each write to the affected member's log."""
-        self.fault_file.write_text(f"disk {milliseconds}\n")
+        self.disk_fault_file.write_text(f"disk {milliseconds}\n")
         yield
-        self.fault_file.write_text("")
+        self.disk_fault_file.write_text("")
 
     @contextlib.contextmanager
     def powering_off(self, *hosts):

@@ -7,9 +7,10 @@ import re
 import subprocess
 import time
 
-from deployment import AFFECTED, HEALTHY, OPTIONS, USER, VOTERS, Deployment, Store, run
-from node_processes import BIN, ENVIRONMENT, REQUEST_ERRORS, wait_until
-from progress import MAX_PAUSE_SECONDS
+from support.node_processes import BIN, ENVIRONMENT, REQUEST_ERRORS, wait_until
+
+from .deployment import AFFECTED, HEALTHY, OPTIONS, USER, VOTERS, Deployment, Store, run
+from .progress import MAX_PAUSE_SECONDS
 
 SHOP = BIN / "shop"
 
@@ -36,8 +37,8 @@ class ShopDeployment(Deployment):
 
     def command(self, index):
         lines = [f"{name} = {value}" if value else name for name, value in OPTIONS.items()]
-        if self.fault_file and index == AFFECTED:
-            lines.append(f"fault-file = {self.fault_file}")
+        if self.disk_fault_file and index == AFFECTED:
+            lines.append(f"fault-file = {self.disk_fault_file}")
         settings = self.host_files(index) / "shop.conf"
         settings.write_text(settings.with_name("roost.conf").read_text() + "\n".join(lines))
         command = [SHOP, "serve", "v1", settings, self.data(index)]

@@ -9,10 +9,11 @@ import threading
 import time
 import traceback
 
-from deployment import AFFECTED, APPLICATIONS, BALANCER, HEALTHY, ROUTES, THIRD
-from node_processes import REQUEST_ERRORS, spawn, wait_until
-from progress import MAX_PAUSE_SECONDS, RECOVERY_SECONDS, STEADY_SECONDS, Progress
-from virtual_network import PORT, address
+from support.node_processes import REQUEST_ERRORS, spawn, wait_until
+from support.virtual_network import PORT, address
+
+from .deployment import AFFECTED, APPLICATIONS, BALANCER, HEALTHY, ROUTES, THIRD
+from .progress import MAX_PAUSE_SECONDS, RECOVERY_SECONDS, STEADY_SECONDS, Progress
 
 # The harness keeps writing the time to this key, so its value shows how current a view is.
 CLOCK_KEY = "app/clock/now"
@@ -146,7 +147,7 @@ class Trial:
     def prepare(self):
         """Connects every client to the affected member, even one that picks a member at random."""
         if self.incident.needs_fault_file:
-            self.nodes.fault_file = self.nodes.home / "faults"
+            self.nodes.disk_fault_file = self.nodes.home / "faults"
         self.nodes.create()
         if any(client.route == "haproxy" for client in self.clients.values()):
             self.nodes.start_balancer()

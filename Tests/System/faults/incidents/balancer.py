@@ -7,8 +7,8 @@ import socket
 import subprocess
 from pathlib import Path
 
-from node_processes import ROOT, spawn, wait_until
-from virtual_network import PORT, address
+from support.node_processes import ROOT, spawn, wait_until
+from support.virtual_network import PORT, address
 
 GUIDE = ROOT / "Docs/operations/OPERATING.md"
 

@@ -1,6 +1,6 @@
 """Writes the table of recovery times in Docs/GUARANTEES.md."""
 
-from node_processes import ROOT
+from support.node_processes import ROOT
 
 PAGE = ROOT / "Docs/GUARANTEES.md"
 BEGIN = "<!-- Begin generated table. Update it with `ROOST_REWRITE=1 .ci/run incidents`. -->"

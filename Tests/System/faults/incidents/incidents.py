@@ -13,8 +13,10 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from applications import count_lost_jobs
-from deployment import (
+from support.node_processes import REQUEST_ERRORS, spawn, wait_until
+
+from .applications import count_lost_jobs
+from .deployment import (
     AFFECTED,
     APPLICATIONS,
     BALANCER,
@@ -28,8 +30,7 @@ from deployment import (
     host_name,
     run,
 )
-from node_processes import REQUEST_ERRORS, spawn, wait_until
-from progress import MAX_PAUSE_SECONDS, RECOVERY_SECONDS
+from .progress import MAX_PAUSE_SECONDS, RECOVERY_SECONDS
 
 OUTAGE_SECONDS = 60
 # Long enough for an etcd client to use up its retries on a member that answers with errors.
@@ -257,7 +258,7 @@ class Incident(NamedTuple):
     pins_copy: bool = False
     # Whether the affected member has a `--fault-file`, whose polling could hide a missing timer.
     needs_fault_file: bool = False
-    # The share of `--jobs` that the incident takes. Heavy writes need spare CPU time.
+    # The share of `--incident-jobs` that the incident takes. Heavy writes need spare CPU time.
     jobs: int = 1
 
 

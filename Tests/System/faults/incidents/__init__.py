@@ -1,0 +1,1 @@
+"""Tests that real clients recover from failures and from operators' procedures."""
