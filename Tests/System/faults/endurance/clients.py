@@ -10,10 +10,9 @@ from typing import NamedTuple
 import grpc
 import roost
 
-import native_client
-import resp
-from differential.api import pb
-from node_processes import TLSFiles
+from support import native_client, resp
+from support.etcd_client import pb
+from support.node_processes import TLSFiles
 
 # The prefix of Redis database 0, which the other protocols can use too.
 PREFIX = "redis/0/"

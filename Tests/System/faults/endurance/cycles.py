@@ -1,43 +1,24 @@
-#!/usr/bin/python3
-"""Runs a secure cluster for two hours, and checks its history and its use of resources.
+"""The faults, idle periods, and measurements of the endurance test."""
 
-The run has twelve cycles. Each has three minutes of load with faults, takes a backup, and is then
-idle for longer than every TTL and the history's retention. Only node 3 is ever killed, so that
-leaks accumulate in the others. Needs root, iproute2, /dev/net/tun, and Debian's gRPC for Python.
-"""
-
-import argparse
 import collections
 import contextlib
 import os
 import random
 import re
-import sys
 import time
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path[1:1] = [
-    str(Path(__file__).resolve().parents[3] / directory)
-    for directory in ("Tests/Interop/support", "Tests/Interop/etcd", "Sources/Clients/Python")
-]
+from support.node_processes import RoostCluster, TLSFiles, wait_until
 
-
-from checks import check_growth, test_checks
-from clients import PREFIX, Account
-from node_processes import RoostCluster, TLSFiles, wait_until
-from secure_cluster import SecureCluster
-from workload import Workload
+from .clients import PREFIX, Account
+from .workload import Workload
 
 CYCLES = 12
-FULL_MINUTES = 120
 # The indexes of the nodes that run from start to finish, and of the one that doesn't.
 LONG_LIVED, RESTARTED = (0, 1), 2
 # With these sizes, the log and the history reach their steady state in the first cycles.
 FLAGS = ["--no-busy-poll", "--segment-size", "16MiB", "--snapshot-threshold", "8MiB"]
 HISTORY_SIZE = "8MiB"
-# The growth in four cycles that counts as noise. Disk use swings by up to two log segments.
-TOLERANCES = {"memory KiB": 3 * 1024, "descriptors": 3, "threads": 1, "disk KiB": 33 * 1024}
 
 
 def report(message):
@@ -61,7 +42,7 @@ class Endurance:
         nodes.kvctl("setup", "--client", "app")
         files = (nodes.setup / f"clients/app.{extension}" for extension in ("pem", "key"))
         self.account = Account(nodes.endpoints, TLSFiles(nodes.tls.ca, *files))
-        self.workload = Workload(self.account)
+        self.workload = Workload(self.account, nodes.bin_dir / "kvctl")
         self.samples = collections.defaultdict(list)
         self.backup = nodes.home / "backup.roost"
 
@@ -161,7 +142,8 @@ class Endurance:
     def check_restore(self):
         self.nodes.admin("backup", "create", self.backup)
         query = "get", "--prefix", PREFIX, "-o", "jsonl"
-        with RoostCluster(1, FLAGS, init_flags=["--restore", self.backup]) as restored:
+        init_flags = ["--restore", self.backup]
+        with RoostCluster(1, FLAGS, self.nodes.bin_dir, init_flags=init_flags) as restored:
             keys = restored.kvctl(*query, "--endpoints", f"unix:{restored.data(0)}/admin.socket")
         assert keys and keys == self.nodes.admin(*query), "the backup has other keys"
 
@@ -171,35 +153,3 @@ class Endurance:
             assert "diverge" not in text, f"node {index + 1} reported a divergence"
             damaged = text.count("damaged file:")
             assert damaged == (index in LONG_LIVED), f"node {index + 1}: {damaged} damaged files"
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "--minutes",
-        type=float,
-        default=FULL_MINUTES,
-        help="a shorter run scrubs more often, and doesn't check for growth",
-    )
-    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if not 0 < options.minutes <= FULL_MINUTES:
-        parser.error(f"--minutes must be positive and at most {FULL_MINUTES}")
-    if not options.isolated:
-        os.execvp("unshare", ["unshare", "--net", *sys.orig_argv, "--isolated"])
-    test_checks()
-    is_full = options.minutes == FULL_MINUTES
-    flags = FLAGS if is_full else [*FLAGS, "--scrub-interval", "30s"]
-    with SecureCluster(flags, round_trip=0.002) as nodes:
-        run = Endurance(nodes, options.minutes * 60 / CYCLES)
-        for number in range(CYCLES):
-            run.run_cycle(number)
-        run.check_restore()
-        run.check_logs()
-        for (index, name), samples in run.samples.items() if is_full else ():
-            check_growth(f"node {index + 1}: {name}", samples, TOLERANCES[name])
-    report(f"passed: {run.workload.summary()}")
-
-
-if __name__ == "__main__":
-    main()

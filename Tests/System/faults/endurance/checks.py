@@ -1,4 +1,4 @@
-"""Checks of a run's history and of its resource use. `python3 checks.py` tests the checks."""
+"""Checks of a run's history and of its resource use."""
 
 import collections
 import math
@@ -65,38 +65,3 @@ def check_growth(name, samples, tolerance):
     third = len(samples) // 3
     growth = statistics.median(samples[-third:]) - statistics.median(samples[-2 * third : -third])
     assert growth <= tolerance, f"{name} keeps growing: {samples}"
-
-
-def test_checks():
-    """Verifies that each check can fail."""
-
-    def expect_failure(message, check, *arguments):
-        try:
-            check(*arguments)
-        except AssertionError as error:
-            assert message in str(error), error
-        else:
-            raise AssertionError(f"the checks missed: {message}")
-
-    a, b = Call("", True, "k", "a", 0, 1), Call("", True, "k", "b", 2, 3)
-    read = Call("", False, "k", "a", 4, 5)
-    first, second = Change(1, "k", 1, "a"), Change(2, "k", 2, "b")
-    check_history([a, b._replace(outcome=UNKNOWN), read], [first, second])
-    for message, calls, changes in [
-        ("lost", [a, b], [first]),
-        ("gap", [a, b], [second]),
-        ("out of order", [a], [first, first]),
-        ("applied twice", [a], [first, second._replace(tag="a")]),
-        ("never written", [a], [first, second]),
-        ("rejected but applied", [a._replace(outcome=REJECTED)], [first]),
-        ("didn't see", [a, b, read], [first, second]),
-        ("didn't see", [a, read._replace(tag=None)], [first]),
-        ("didn't see", [a, b], [first._replace(tag="b"), second._replace(tag="a")]),
-    ]:
-        expect_failure(message, check_history, calls, changes)
-    check_growth("plateau", [1, 5, 9, 9, 8, 9, 30, 9, 9], 2)
-    expect_failure("keeps growing", check_growth, "leak", list(range(9)), 2)
-
-
-if __name__ == "__main__":
-    test_checks()

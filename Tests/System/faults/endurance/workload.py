@@ -12,9 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import roost
 
-from checks import DONE, REJECTED, UNKNOWN, Call, Change, check_history
-from clients import FAILURES, PREFIX, PROTOCOLS, Rejected
-from node_processes import BIN, spawn, wait_until
+from support.node_processes import spawn, wait_until
+
+from .checks import DONE, REJECTED, UNKNOWN, Call, Change, check_history
+from .clients import FAILURES, PREFIX, PROTOCOLS, Rejected
 
 KEYS = [f"{PREFIX}{number}" for number in range(8)]
 VALUE_BYTES = 4000
@@ -33,8 +34,8 @@ def tag_of(value):
 
 
 class Workload:
-    def __init__(self, account):
-        self.account, self.stopping = account, threading.Event()
+    def __init__(self, account, kvctl):
+        self.account, self.kvctl, self.stopping = account, kvctl, threading.Event()
         self.tags = map(str, itertools.count())
         self.calls, self.fenced_writes = [], []
         # A daemon thread fills each list for the whole run. If it fails, the list falls behind.
@@ -50,7 +51,7 @@ class Workload:
             self.changes["HTTP"].append(change)
 
     def follow_with_kvctl(self, start):
-        command = [BIN / "kvctl", "watch", "--prefix", PREFIX, "--from", start, "-o", "jsonl"]
+        command = [self.kvctl, "watch", "--prefix", PREFIX, "--from", start, "-o", "jsonl"]
         command += ["--endpoints", ",".join(self.account.endpoints)]
         command += [f"--tls-{name}={path}" for name, path in self.account.tls._asdict().items()]
         for event in map(json.loads, spawn(command, stdout=subprocess.PIPE).stdout):
