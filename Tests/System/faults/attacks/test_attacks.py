@@ -1,13 +1,8 @@
-#!/usr/bin/env python3
-"""Measures what attacks and large crowds of clients do to a well-behaved client.
-
-usage: attacks.py [LOAD ...]
+"""Checks that attacks and large crowds of clients don't disrupt a well-behaved client.
 
 Each load targets the leader of a new three-node cluster with TLS and authentication. Meanwhile,
 another user writes a key and renews a lease of 2 s. A load fails if it causes an election, makes
 one of those requests fail, or takes a node over its memory limit, which is 512 MiB for attacks.
-
-Needs Linux and the programs from `./cluster.sh build`. ROOST_BIN overrides their directory.
 """
 
 import collections
@@ -16,20 +11,25 @@ import http.client
 import json
 import multiprocessing
 import re
-import resource
 import selectors
 import socket
 import ssl
 import struct
-import sys
 import time
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
+import pytest
 
-from isolation import GRPC, field
-from node_processes import REQUEST_ERRORS, RoostCluster
+from support.node_processes import RoostCluster
+
+from .raw_grpc import GRPC, field
+
+pytestmark = [
+    pytest.mark.nightly,
+    pytest.mark.timed,
+    pytest.mark.requires("openssl"),
+    pytest.mark.usefixtures("max_descriptors"),
+]
 
 ATTACK_SECONDS = 8
 
@@ -39,11 +39,11 @@ class Target(RoostCluster):
 
     def __init__(self, memory_mib):
         super().__init__(is_secure=True)
-        self.memory_mib = memory_mib
+        self.memory_mib, self.client_flags = memory_mib, []
 
     def command(self, index):
         limit = ["prlimit", f"--rss={self.memory_mib << 20}"] if self.memory_mib else []
-        return [*limit, *super().command(index)[:-2]]
+        return [*limit, *super().command(index)]
 
     def prepare(self):
         self.port = self.ports[self.leader()]
@@ -207,45 +207,29 @@ def reconnecting_clients(target):
     print(f"  {len(sockets) - 10_000} clients were too slow and connected again")
 
 
-def measure(load, memory_mib):
-    with Target(memory_mib) as target:
-        target.prepare()
-        state, bystander = target.leader_and_term(), Bystander(target)
-        baseline = bystander.p99_ms(for_seconds(4))
-        process = multiprocessing.get_context("fork").Process(
-            target=load, args=[target], daemon=True
-        )
-        start = time.monotonic()
-        process.start()
-        latency = bystander.p99_ms(process.is_alive)
-        seconds, peak = time.monotonic() - start, target.peak_mib()
-        assert process.exitcode == 0, "the load failed"
-        assert target.leader_and_term() == state, "caused an election"
-        assert not memory_mib or peak < memory_mib, f"a node used {peak} MiB"
-        return (
-            f"p99 {latency:.1f} ms, {latency / baseline:.1f} times as long "
-            f"({seconds:.0f} s, {peak} MiB)"
-        )
+def check_load(load, cleanup, memory_mib=None):
+    target = cleanup.enter_context(Target(memory_mib))
+    target.prepare()
+    state, bystander = target.leader_and_term(), Bystander(target)
+    baseline = bystander.p99_ms(for_seconds(4))
+    process = multiprocessing.get_context("fork").Process(target=load, args=[target], daemon=True)
+    start = time.monotonic()
+    process.start()
+    cleanup.callback(process.kill)
+    latency = bystander.p99_ms(process.is_alive)
+    seconds, peak = time.monotonic() - start, target.peak_mib()
+    assert process.exitcode == 0, "the load failed"
+    assert target.leader_and_term() == state, "the load caused an election"
+    assert not memory_mib or peak < memory_mib, f"a node used {peak} MiB"
+    ratio = latency / baseline
+    print(f"p99 {latency:.1f} ms, {ratio:.1f} times as long ({seconds:.0f} s, {peak} MiB)")
 
 
-def main():
-    loads = {load: 512 for load in [handshakes, long_hellos, unread_replies, long_watches]}
-    loads |= {many_watches: None, reconnecting_clients: None}
-    if not set(sys.argv[1:]) <= {load.__name__ for load in loads}:
-        sys.exit(f"{__doc__}\nLoads: {', '.join(load.__name__ for load in loads)}")
-    hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
-    has_failed = False
-    for load, memory_mib in loads.items():
-        if load.__name__ not in (sys.argv[1:] or [load.__name__]):
-            continue
-        try:
-            result = measure(load, memory_mib)
-        except (AssertionError, *REQUEST_ERRORS) as error:
-            result, has_failed = f"FAILED: {error}", True
-        print(f"{load.__name__}: {result}", flush=True)
-    sys.exit(has_failed)
+@pytest.mark.parametrize("attack", [handshakes, long_hellos, unread_replies, long_watches])
+def test_serves_other_user_within_memory_limit_during_attack(attack, cleanup):
+    check_load(attack, cleanup, memory_mib=512)
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("crowd", [many_watches, reconnecting_clients])
+def test_serves_other_user_beside_crowd(crowd, cleanup):
+    check_load(crowd, cleanup)

@@ -1,0 +1,1 @@
+"""Tests that attacks and heavy clients don't disrupt a cluster or its other clients."""
