@@ -3,7 +3,8 @@
 
 usage: clients.py SECONDS
 
-Prints one JSON line per result. ROOST_BIN and ETCD_BIN override the directories of the programs.
+Prints one JSON line per result. The Python client must be installed or on the PYTHONPATH.
+ROOST_BIN_DIR overrides the directory of Roost's programs, and etcd is found on the PATH.
 """
 
 import base64
@@ -15,12 +16,14 @@ import sys
 import time
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "Sources/Clients/Python"))
-import roost
+from support.node_processes import BIN, ROOT, EtcdCluster, RoostCluster
 
-from node_processes import BIN, ETCD, EtcdCluster, RoostCluster
+try:
+    import roost
+except ModuleNotFoundError:
+    sys.exit(
+        f"error: the Python client was not found; set PYTHONPATH={ROOT}/Sources/Clients/Python"
+    )
 
 SECONDS = float(sys.argv[1])
 VALUE = "v" * 256
@@ -114,7 +117,7 @@ class Roost(System):
 
 
 class Etcd(System):
-    list_command = [f"{ETCD}ctl", "get", "--prefix"]
+    list_command = ["etcdctl", "get", "--prefix"]
 
     def list(self, prefix):
         bounds = {"key": encode(f"{prefix}/"), "range_end": encode(f"{prefix}0")}

@@ -22,11 +22,8 @@ import sys
 import time
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.append(str(Path(__file__).resolve().parents[1] / "Interop/support"))
-
 from cost_clients import EtcdClient, HTTPClient, NativeClient, RedisClient
-from node_processes import BIN, RoostCluster, wait_until
+from support.node_processes import BIN, RoostCluster, wait_until
 
 BUDGET_FILE = Path(__file__).with_name("cost-budget.json")
 # The client, the operation, and the number of requests that arrive together.

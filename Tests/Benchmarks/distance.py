@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures one client's puts on a cluster whose members are a round trip of 1 ms apart.
 
-The client is next to the leader. The result is kvbench's JSON line. This script needs root, and
-ROOST_BIN and ETCD_BIN override the directories of the programs.
+The client is next to the leader. The result is kvbench's JSON line. This script needs root.
+ROOST_BIN_DIR overrides the directory of Roost's programs, and etcd is found on the PATH.
 """
 
 import argparse
@@ -10,13 +10,9 @@ import json
 import os
 import subprocess
 import sys
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
-
-from node_processes import BIN, EtcdCluster
-from virtual_network import DistantCluster, DistantMembers
+from support.node_processes import BIN, EtcdCluster
+from support.virtual_network import DistantCluster, DistantMembers
 
 ROUND_TRIP = 0.001
 

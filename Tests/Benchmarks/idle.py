@@ -3,7 +3,8 @@
 
 usage: idle.py roost|roost-etcd|etcd CLIENTS SECONDS
 
-Prints one JSON line. ROOST_BIN and ETCD_BIN override the directories of the programs.
+Prints one JSON line.
+ROOST_BIN_DIR overrides the directory of Roost's programs, and etcd is found on the PATH.
 """
 
 import contextlib
@@ -17,11 +18,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
-
-from native_client import Connection, Session
-from node_processes import BIN, EtcdCluster, RoostCluster, spawn
+from support.native_client import Connection, Session
+from support.node_processes import BIN, EtcdCluster, RoostCluster, spawn
 
 SYSTEM, CLIENT_COUNT, SECONDS = sys.argv[1], int(sys.argv[2]), float(sys.argv[3])
 # The defaults of the Swift client.

@@ -5,8 +5,8 @@ Each run creates the objects, restarts the API server, and kills the store's lea
 while clients write. It fails if an acknowledged object is missing afterward. All traffic stays on
 loopback and uses mutual TLS with certificates from kubeadm.
 
-kube-apiserver and kubeadm are in conda-forge's kubernetes-server package. ROOST_BIN and ETCD_BIN
-override the directories of the stores' programs.
+kube-apiserver and kubeadm are in conda-forge's kubernetes-server package.
+ROOST_BIN_DIR overrides the directory of Roost's programs, and etcd is found on the PATH.
 """
 
 import argparse
@@ -18,18 +18,13 @@ import os
 import secrets
 import ssl
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
-
-from node_processes import (
-    ETCD,
+from support.node_processes import (
     REQUEST_ERRORS,
     EtcdCluster,
     RoostCluster,
@@ -46,7 +41,7 @@ METADATA_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v
 
 def etcd_flags():
     """Returns the settings that kubeadm uses. etcd 3.6 renamed one of them."""
-    usage = subprocess.run([ETCD, "--help"], capture_output=True, text=True).stdout
+    usage = subprocess.run(["etcd", "--help"], capture_output=True, text=True).stdout
     prefix = "" if "--watch-progress-notify-interval" in usage else "experimental-"
     return ["--snapshot-count=10000", f"--{prefix}watch-progress-notify-interval=5s"]
 

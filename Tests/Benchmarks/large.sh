@@ -3,28 +3,26 @@
 # Starts its own servers on loopback and stops only those.
 #
 # usage: large.sh [--keys 5000000] [--rate 10000] [--limit 600]
-#                 [--bin DIRECTORY] [--data DIRECTORY]
-#                 WORKLOAD...
+#                 [--data DIRECTORY] WORKLOAD...
 #
 #   restart   seconds until a write succeeds after all nodes are killed
 #   join      seconds to add a fourth member under load, and the effect on writes
 #
 #   --rate    writes per second during the join (open loop)
 #   --limit   join timeout in seconds
-#   --bin     directory that contains kvd (default: ROOST_BIN, or the release build)
 #
-# Keys are 16 bytes and values are 256 bytes.
+# Keys are 16 bytes and values are 256 bytes. ROOST_BIN_DIR overrides the
+# directory of the programs.
 set -eu
 script_dir=$(cd -- "${BASH_SOURCE[0]%/*}" && pwd)
 . "$script_dir/systems.sh"
 
-keys=5000000 rate=10000 join_timeout=600 bin=$ROOST_BIN data=${TMPDIR:-/tmp} workloads=()
+keys=5000000 rate=10000 join_timeout=600 data=${TMPDIR:-/tmp} workloads=()
 while [ $# -gt 0 ]; do
   case $1 in
     --keys) keys=$2 ;;
     --rate) rate=$2 ;;
     --limit) join_timeout=$2 ;;
-    --bin) bin=$2 ;;
     --data) data=$2 ;;
     restart | join)
       workloads+=("$1")
@@ -39,8 +37,8 @@ if [ ${#workloads[@]} = 0 ]; then
   sed -n '2,/^set/{/^#/s/^# \{0,1\}//p;}' "${BASH_SOURCE[0]}"
   exit 2
 fi
-kvctl=$ROOST_BIN/kvctl
-for program in "$bin/kvd" "$kvctl" "$KVBENCH"; do
+kvd=$ROOST_BIN_DIR/kvd kvctl=$ROOST_BIN_DIR/kvctl
+for program in "$kvd" "$kvctl" "$KVBENCH"; do
   [ -x "$program" ] || { echo "$program not found; run ./cluster.sh build kvbench" >&2; exit 1; }
 done
 ulimit -n 65536 2>/dev/null || ulimit -n "$(ulimit -Hn)"
@@ -63,7 +61,7 @@ endpoints=$(endpoint 1),$(endpoint 2),$(endpoint 3)
 
 start_nodes() {
   for node in 1 2 3; do
-    run $node "$bin/kvd" --id $node --cluster-id be9c --peers "$peers" --data-dir "$DATA_DIR/n$node" --bootstrap
+    run $node "$kvd" --id $node --cluster-id be9c --peers "$peers" --data-dir "$DATA_DIR/n$node" --bootstrap
   done
 }
 
@@ -83,7 +81,7 @@ join() {
     --seconds "$((join_timeout + 30))" >"$DATA_DIR/load" 2>&1 &
   bench_pid=$!
   sleep 10
-  run 4 "$bin/kvd" --id 4 --cluster-id be9c --join --listen "$(endpoint 4)" --data-dir "$DATA_DIR/n4"
+  run 4 "$kvd" --id 4 --cluster-id be9c --join --listen "$(endpoint 4)" --data-dir "$DATA_DIR/n4"
   wait_for_port $((BASE_PORT + 4))
   local start=$EPOCHREALTIME joined=false
   "$kvctl" --endpoints "$endpoints" --timeout "$join_timeout" member add "$(endpoint 4)" >&2 && joined=true

@@ -3,7 +3,7 @@
 
 Requires Debian's python3-grpcio and python3-protobuf packages. Each result is a median, in seconds.
 Responses are decoded only where a workload must inspect them, so that the client stays cheap.
-ROOST_BIN and ETCD_BIN override the directories of the servers.
+ROOST_BIN_DIR overrides the directory of Roost's programs, and etcd is found on the PATH.
 """
 
 import argparse
@@ -14,14 +14,9 @@ import statistics
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/etcd"))
-
-from differential.api import DESCEND, SORT_FIELDS, TIMEOUT, Client, pb
-from node_processes import EtcdCluster, RoostCluster
+from support.etcd_client import DESCEND, SORT_FIELDS, TIMEOUT, Client, pb
+from support.node_processes import EtcdCluster, RoostCluster
 
 
 def call(client, method, request):

@@ -4,7 +4,7 @@
 Both clusters have three members and default settings. They run at the same time, next to CPU-bound
 processes, and kvbench saturates each with puts. A probe also sends up to 10 puts per second. The
 result is a JSON object with each cluster's increase in term and its successful and failed probes.
-ROOST_BIN and ETCD_BIN override the directories of the programs.
+ROOST_BIN_DIR overrides the directory of Roost's programs, and etcd is found on the PATH.
 """
 
 import argparse
@@ -21,10 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from threading import Event
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
-
-from node_processes import BIN, REQUEST_ERRORS, EtcdCluster, RoostCluster, spawn
+from support.node_processes import BIN, REQUEST_ERRORS, EtcdCluster, RoostCluster, spawn
 
 WRITE_INTERVAL = 0.1
 

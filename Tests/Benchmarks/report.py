@@ -4,8 +4,9 @@
 Samples are saved to Tests/Benchmarks/results.json after each section. The exit status is 1 if any
 measurement in the report has failed or is missing, even in a section that didn't run this time.
 
-Requires the binaries from `./cluster.sh build kvbench` and the systems from install.sh. ROOST_BIN
-and ETCD_BIN override the directories of Roost's and etcd's binaries.
+Requires the binaries from `./cluster.sh build kvbench` and the systems from install.sh.
+ROOST_BIN_DIR overrides the directory of Roost's programs, and an etcd that precedes /usr/bin on the
+PATH replaces the one from install.sh.
 """
 
 import argparse
@@ -15,6 +16,7 @@ import json
 import os
 import platform
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -22,12 +24,11 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.dont_write_bytecode = True
 import report_render
 from report_sections import ETCD, REDIS, ROOST, SECTIONS, ZOOKEEPER
+from support.node_processes import BIN, ROOT
 
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
 PAGE = ROOT / "Docs/reference/BENCHMARKS.md"
 BEGIN = "<!-- Begin generated results. Update them with Tests/Benchmarks/report.py. -->"
 END = "<!-- End generated results. -->"
@@ -43,19 +44,23 @@ def output_of(*command):
     return subprocess.check_output(command, text=True, stderr=subprocess.DEVNULL).strip()
 
 
-def export_binary_directories():
-    """Sets ROOST_BIN and ETCD_BIN as systems.sh does, so that all scripts use the same binaries."""
-    paths = output_of(
-        "bash", "-c", '. "$0"; echo "$ROOST_BIN"; echo "$ETCD_DIR"', HERE / "systems.sh"
-    )
-    os.environ["ROOST_BIN"], os.environ["ETCD_BIN"] = map(os.path.abspath, paths.splitlines())
+def etcd_directory():
+    return Path(output_of("bash", "-c", '. "$0"; echo "$ETCD_DIR"', HERE / "systems.sh"))
+
+
+def export_search_paths():
+    """Makes all scripts use this checkout's Python client, and the etcd that systems.sh selects."""
+    os.environ["PYTHONPATH"] = str(ROOT / "Sources/Clients/Python")
+    directory = etcd_directory()
+    if shutil.which("etcd") != str(directory / "etcd"):
+        os.environ["PATH"] = f"{directory}:{os.environ['PATH']}"
 
 
 def versions(section):
     """Returns the versions of the systems in a section, and exits if one isn't installed."""
     commands = {
-        ROOST: [f"{os.environ['ROOST_BIN']}/kvd", "--version"],
-        ETCD: [f"{os.environ['ETCD_BIN']}/etcd", "--version"],
+        ROOST: [BIN / "kvd", "--version"],
+        ETCD: [etcd_directory() / "etcd", "--version"],
         ZOOKEEPER: ["java", "-cp", "/usr/share/java/zookeeper.jar", "org.apache.zookeeper.Version"],
         REDIS: ["redis-server", "--version"],
     }
@@ -66,12 +71,12 @@ def versions(section):
             if any(name in row.systems for row in section.rows)
         }
     except (OSError, subprocess.CalledProcessError) as error:
-        sys.exit(f"report: {error}; run install.sh, and check ROOST_BIN and ETCD_BIN")
+        sys.exit(f"report: {error}; run install.sh, and check ROOST_BIN_DIR and the PATH")
 
 
 def check_build(build):
     """Exits if kvd is evidently not the build that the report would name."""
-    libraries = output_of("ldd", f"{os.environ['ROOST_BIN']}/kvd")
+    libraries = output_of("ldd", BIN / "kvd")
     if build == DEFAULT_BUILD and "libswiftCore" in libraries:
         sys.exit(
             f"report: kvd links the Swift runtime dynamically, so it isn't from `{build}`; "
@@ -90,14 +95,14 @@ def machine():
     )
 
 
-def run_script(name, *arguments, **environment):
+def run_script(name, *arguments):
     """Runs a script, kills any processes that it leaves, and returns the JSON lines it printed."""
     with tempfile.TemporaryDirectory() as directory, tempfile.TemporaryFile("w+") as output:
         process = subprocess.Popen(
             [HERE / name, *map(str, arguments)],
             stdout=output,
             start_new_session=True,
-            env={**os.environ, "TMPDIR": directory, **environment},
+            env={**os.environ, "TMPDIR": directory},
         )
         try:
             if process.wait(SCRIPT_TIMEOUT):
@@ -201,9 +206,9 @@ def measure(name, options):
         for system in recorder.systems * rounds:
             recorder.record(run_script("idle.py", system, 300 if is_quick else 3000, 7), [system])
     elif name == "redis":
-        requests = "2000" if is_quick else "50000"
+        requests = 2000 if is_quick else 50_000
         for _ in range(rounds):
-            recorder.record(run_script("redis_hot_key.py", "--json", ROOST_REQUESTS=requests))
+            recorder.record(run_script("redis_hot_key.py", "--json", "--requests", requests))
     elif name == "overload":
         lines = run_script("overload.py", *["--processes", 1, "--seconds", 2] * is_quick)
         recorder.record(
@@ -278,7 +283,7 @@ def main():
         path.parent.mkdir(parents=True, exist_ok=True)
     results_path, page_path, chart_path = paths
     results = json.loads(results_path.read_text()) if results_path.exists() else {}
-    export_binary_directories()
+    export_search_paths()
     names = [] if options.render else options.only or SECTIONS
     # Look up all versions first, so that a missing system is reported before anything runs.
     for name, used in {name: versions(SECTIONS[name]) for name in names}.items():
