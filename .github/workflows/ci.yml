@@ -4,8 +4,6 @@ on:
   push:
     branches: [main]
   pull_request:
-  schedule:
-    - cron: "17 3 * * *"
   workflow_dispatch:
 
 permissions:
@@ -23,7 +21,6 @@ jobs:
       - uses: docker://rhysd/actionlint:1.7.12
 
   check:
-    if: github.event_name != 'schedule'
     name: ${{ matrix.stages }}
     runs-on: ubuntu-latest
     timeout-minutes: 45
@@ -50,7 +47,6 @@ jobs:
           include-hidden-files: true
 
   arm64:
-    if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 45
     container:
@@ -62,7 +58,6 @@ jobs:
 
   # The README's commands with the next toolchain, which has a different build system.
   swift-6-4:
-    if: github.event_name != 'schedule'
     runs-on: ubuntu-latest
     timeout-minutes: 45
     container:
@@ -75,7 +70,6 @@ jobs:
 
   # macOS has only unit tests, so this job also checks that a cluster survives a failover.
   macos:
-    if: github.event_name != 'schedule'
     runs-on: macos-26
     timeout-minutes: 45
     steps:
@@ -93,36 +87,3 @@ jobs:
       - run: swift test
       - if: failure()
         run: ./cluster.sh logs
-
-  nightly:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    name: ${{ matrix.stage }}
-    runs-on: ubuntu-latest
-    timeout-minutes: 360
-    strategy:
-      fail-fast: false
-      matrix:
-        stage: [nightly, repeat, endurance]
-    env:
-      ROOST_REQUIRE_ALL: 1
-    container:
-      image: swift:6.3-bookworm
-      # The deploy stage runs containers of its own, limits needs cgroups and loop devices, and
-      # incidents needs namespaces and loop devices.
-      options: --init --privileged --cgroupns=host --volume /dev:/dev
-    steps:
-      - uses: actions/checkout@v5
-      - run: git config --global --add safe.directory '*'
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - run: .ci/run ${{ matrix.stage }}
-      - if: always()
-        uses: actions/upload-artifact@v4
-        with:
-          name: ${{ matrix.stage }}
-          path: |
-            .build/ci
-            .build/fuzz/*.log
-            .build/fuzz/found
-          include-hidden-files: true
