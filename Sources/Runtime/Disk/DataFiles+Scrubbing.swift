@@ -1,12 +1,17 @@
 import RoostBase
 package import RoostJournal
 import RoostPlatform
+import Synchronization
 
 extension DataFiles {
   package func status(of name: String) throws(DiskError) -> FileStatus {
     do throws(SystemError) {
       let file = try open(name, for: .reading)
-      return FileStatus(byteCount: try file.byteCount(), identity: try FileIdentity(of: file))
+      let identity = try FileIdentity(of: file)
+      // Both files are open, so their inode numbers are comparable on any file system.
+      let missesWrites = openSegment.withLock { $0?.name == name && $0?.inode != identity.inode }
+      let byteCount = try file.byteCount()
+      return FileStatus(byteCount: byteCount, identity: identity, missesWrites: missesWrites)
     } catch {
       throw DiskError("read", name, error)
     }

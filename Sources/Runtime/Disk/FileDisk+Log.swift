@@ -1,5 +1,6 @@
 import RoostJournal
 import RoostPlatform
+import Synchronization
 
 /// A backend that writes to the log durably and asynchronously.
 protocol LogWriter: AnyObject {
@@ -43,6 +44,8 @@ private struct OpenFiles {
     if let cached, cached.name == name { return cached.file }
     let file = OpenLogFile(try files.open(name, for: access))
     if usesIOUring { try file.file.lock(.shared) }
+    let inode = try file.file.identity().inode
+    files.openSegment.withLock { $0 = (name, inode) }
     cached = (name, file)
     return file
   }

@@ -13,6 +13,8 @@ package final class DataFiles: ReadableFiles, Sendable {
   private let lockPolicy: DirectoryLockPolicy
   /// The size of the log writes since the last chunk of a zero-fill.
   let recentLogByteCount = Atomic(0)
+  /// The file that the log writer has open.
+  let openSegment = Mutex<(name: String, inode: UInt64)?>(nil)
 
   /// Opens an existing directory without creating any files.
   package init(inspecting path: String) throws(DiskError) {

@@ -107,10 +107,13 @@ package struct FileStatus: Sendable {
   package let byteCount: Int
   /// The file's identity, or `nil` if the file isn't in a data directory.
   package let identity: FileIdentity?
+  /// Whether log writes to this name go to another file, which had the name when it was opened.
+  package let missesWrites: Bool
 
-  package init(byteCount: Int, identity: FileIdentity?) {
+  package init(byteCount: Int, identity: FileIdentity?, missesWrites: Bool = false) {
     self.byteCount = byteCount
     self.identity = identity
+    self.missesWrites = missesWrites
   }
 }
 

@@ -113,7 +113,8 @@ extension Journal {
   private func compare(_ status: FileStatus, of file: JournalFile) -> Corruption? {
     let known = scrubber.knownStatuses[file] ?? status
     scrubber.knownStatuses[file] = known
-    if let original = known.identity, status.identity?.isSameFile(as: original) == false {
+    let isSameFile = known.identity.flatMap { status.identity?.isSameFile(as: $0) } ?? true
+    if !isSameFile || status.missesWrites {
       return Corruption(file: file.name, offset: 0, reason: "the file was replaced")
     }
     let expected = expectedByteCount(of: file) ?? known.byteCount

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from support.node_processes import RoostCluster
+from support.node_processes import RoostCluster, wait_until
 from support.prerequisites import require
 
 pytestmark = [pytest.mark.nightly, pytest.mark.root]
@@ -76,3 +76,28 @@ def test_restarts_after_fuse_remount_changes_inode_numbers(cleanup):
     folder = nodes.home / "folder"
     folder.mkdir()
     assert check_remount(nodes, ["unionfs", f"{folder}=RW"]), "FUSE kept the inode numbers"
+
+
+@pytest.mark.requires("unionfs")
+def test_keeps_writes_after_log_is_replaced_on_fuse(cleanup):
+    """The file system has neither birth times nor stable inode numbers."""
+    nodes = cleanup.enter_context(RoostCluster(1, autostart=False))
+    folder = nodes.home / "folder"
+    folder.mkdir()
+    with mounted(nodes, ["unionfs", f"{folder}=RW"]):
+        nodes.start(0)
+        nodes.wait_until_ready()
+        nodes.kvctl("put", "before", "value", "--timeout", "120s")
+        # The second segment is replaced before the node's first periodic check of it.
+        for count in 1, 2:
+            segment = min(nodes.data(0).glob("*.log"))
+            shutil.copy(segment, nodes.data(0).parent / "copy").replace(segment)
+            for message in "the file was replaced", "repaired":
+                wait_until(lambda: nodes.log(0).read_text().count(message) >= count, message)
+            wait_until(lambda: not segment.exists(), "the node to remove the segment")
+        nodes.kvctl("put", "after", "value", "--timeout", "120s")
+        nodes.kill(0)
+        nodes.start(0)
+        nodes.wait_until_ready()
+        for key in "before", "after":
+            assert nodes.kvctl("get", key, "--timeout", "120s").strip() == "value"
