@@ -90,6 +90,8 @@ package struct Server: Sendable {
   var hasLoggedStall = false
   /// The replica's readiness, which is stored because the driver would copy the server for a call.
   package internal(set) var readiness = ReadinessCode.noLeader
+  /// Whether the driver must close its listener, so that load balancers try another node.
+  package internal(set) var refusesConnections = false
   var shutdownPhase: ShutdownPhase?
   /// Whether the driver has been told to exit, which the replica may request repeatedly.
   private var isExiting = false

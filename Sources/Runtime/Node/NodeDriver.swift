@@ -54,7 +54,8 @@ final class NodeDriver {
 
   private let configuration: NodeConfiguration
   private let loop: EventLoop
-  private let listener: Socket
+  /// The socket for clients and peers, or `nil` once a shutdown has closed it.
+  private var listener: Socket?
   /// The listener's bound address, including the assigned port if port 0 was requested.
   let address: SocketAddress
   private let disk: FileDisk
@@ -108,11 +109,12 @@ final class NodeDriver {
       throw NodeError(error, "\(error)")
     }
     do throws(SystemError) {
-      listener = try Socket.listening(at: validated.listen)
+      let listener = try Socket.listening(at: validated.listen)
       address =
         validated.listen.port == 0
         ? validated.listen.withPort(try listener.localPort()) : validated.listen
       try loop.register(listener.descriptor.rawValue, token: Token.listener)
+      self.listener = consume listener
     } catch {
       throw .listen(
         error.isAddressInUse
@@ -206,6 +208,7 @@ final class NodeDriver {
     if backupReceiver != nil { pollBackupReceiver() }
     if faults != nil { applyFaults(now: start) }
     for event in ready { handleReadiness(event) }
+    if server.refusesConnections { listener = nil }
     if ready.contains(where: { $0.token == Token.listener }) { acceptConnections() }
     if !lookups.isEmpty { connectResolvedPeers() }
     pollInProcessClients()
@@ -450,7 +453,7 @@ final class NodeDriver {
   private func acceptConnections() {
     do throws(SystemError) {
       for _ in 0..<Self.acceptLimit {
-        guard let socket = try listener.accept() else { return }
+        guard let socket = try listener?.accept() else { return }
         let host = address.isUnixSocket ? nil : socket.peerHost
         // The peer address is unavailable if the client has already disconnected. Treat it as
         // remote so it doesn't get loopback privileges.
@@ -481,13 +484,9 @@ final class NodeDriver {
   }
 
   private func setListening(_ isListening: Bool) throws(NodeError) {
+    guard let descriptor = listener?.descriptor.rawValue else { return }
     do throws(SystemError) {
-      try loop.update(
-        listener.descriptor.rawValue,
-        token: Token.listener,
-        reading: isListening,
-        writing: false
-      )
+      try loop.update(descriptor, token: Token.listener, reading: isListening, writing: false)
     } catch {
       throw logged(.system("\(error)"))
     }

@@ -25,7 +25,7 @@ def in_background(command, path):
     """Runs a command that doesn't end by itself, and writes its output and errors to a file."""
     with path.open("w") as file, spawn(command, stdout=file, stderr=file) as process:
         try:
-            yield
+            yield process
         finally:
             process.kill()
 

@@ -1,10 +1,13 @@
 """Tests a cluster with etcdctl, including leader failover."""
 
+import contextlib
 import json
+import signal
+import socket
 
 import pytest
 
-from support.node_processes import wait_until
+from support.node_processes import REQUEST_ERRORS, wait_until
 
 from ..helpers import (
     ETCDCTL,
@@ -91,3 +94,43 @@ def test_etcdctl_writes_and_watches_on_follower_during_failover(nodes, tmp_path)
         wait_until(lambda: events.read_text().splitlines()[-1] not in ("PUT", "counter"), "a value")
     lines = events.read_text().splitlines()
     assert [line for previous, line in zip(lines, lines[1:]) if previous == "counter"] == values
+
+
+@contextlib.contextmanager
+def stopping_slowly(nodes, index, events):
+    """Begins a graceful stop, which a frozen etcdctl delays by 5 s."""
+    access = nodes.direct_access(index)
+    ctl = Etcdctl(access)
+    ctl("put", "greeting", "hello")
+
+    def is_stopping():
+        try:
+            return access.request("GET", "/readyz")[0] != 200
+        except REQUEST_ERRORS:
+            return True
+
+    with in_background([*ctl.command, "watch", "greeting", "--rev", 1], events) as watcher:
+        wait_until(lambda: "hello" in events.read_text(), "the watch")
+        watcher.send_signal(signal.SIGSTOP)
+        nodes.processes[index].terminate()
+        wait_until(is_stopping, "the node to begin stopping")
+        yield access
+        assert nodes.processes[index].poll() is None, "the node didn't wait for etcdctl"
+        assert nodes.processes[index].wait(120) == 0
+    nodes.start(index)
+
+
+@pytest.mark.timed
+@pytest.mark.setups("plain", "production")
+def test_stopping_follower_refuses_connections(nodes, tmp_path):
+    """A load balancer tries another node only if the connection is refused."""
+    with stopping_slowly(nodes, nodes.follower(), tmp_path / "events") as access:
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(access.address).close()
+
+
+@pytest.mark.timed
+def test_stopping_leader_serves_new_redis_clients(nodes, tmp_path):
+    """Sentinel still sends them there."""
+    with stopping_slowly(nodes, nodes.leader(), tmp_path / "events") as access:
+        assert access.redis().call("SET", "deploy", "me") == b"OK"
