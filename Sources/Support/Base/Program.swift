@@ -3,7 +3,7 @@ package enum Program {
   /// The semantic version of this release.
   ///
   /// See Docs/operations/RELEASES.md for the compatibility policy.
-  package static let release = "1.0.0-rc.3"
+  package static let release = "1.0.0"
 
   /// The build metadata that marks the version of an unoptimized build.
   package static let debugSuffix = "+debug"

@@ -28,4 +28,4 @@ from ._values import Entry as Entry
 from ._values import Listing as Listing
 from ._watches import Mirror as Mirror
 
-__version__ = "1.0.0rc3"
+__version__ = "1.0.0"

@@ -48,7 +48,7 @@ import Testing
   /// checksum of the results may change only together with the first release's log.
   // Invariants: H10.
   @Test func firstLevelAcceptsSameCommandsAsFirstRelease() throws {
-    let path = "Tests/Compatibility/Releases/1.0.0-rc.3/log.txt"
+    let path = "Tests/Compatibility/Releases/1.0.0/log.txt"
     let text = try String(contentsOf: repositoryRoot.appendingPathComponent(path), encoding: .utf8)
     let batches = try RecordedLog(parsing: text).sections.flatMap(\.entries).flatMap(\.batches)
     let state = ReplicatedState()
