@@ -35,7 +35,7 @@ def pytest_addoption(parser):
     for flag in "--incidents", "--incident-clients":
         group.addoption(flag, default="*", help="comma-separated names or globs (default: all)")
     group.addoption("--incident-control", choices=["etcd"], help="a server to replace Roost")
-    group.addoption("--incident-jobs", type=int, default=3, help="incidents at a time (default: 3)")
+    group.addoption("--incident-jobs", type=int, default=2, help="incidents at a time (default: 2)")
     group.addoption(
         "--endurance-minutes",
         type=float,

@@ -1,4 +1,4 @@
-"""Decides when a client has recovered, and whether a cell is as expected."""
+"""Measures a client's interruptions, and decides whether it recovered as expected."""
 
 import math
 
@@ -9,14 +9,15 @@ RECOVERY_SECONDS = 60
 
 
 class Progress:
-    """The current run of a client's successes."""
+    """The current run of a client's successes, and the longest time between any two."""
 
-    def __init__(self):
+    def __init__(self, now):
         # The times of the run's first and last success. Other threads read them as one value.
         self.run = -math.inf, -math.inf
         self.last_error, self.has_ended = None, False
         # The time of each contender's last success.
         self.turns = {}
+        self.last_success, self.longest_gap = now, 0
 
     def succeed(self, now, contender=""):
         """Counts a success, unless another contender of the same program has stopped."""
@@ -25,6 +26,7 @@ class Progress:
             return self.fail("another contender has stopped")
         first, last = self.run
         self.run = first if now - last <= MAX_PAUSE_SECONDS else now, now
+        self.last_success, self.longest_gap = now, max(self.longest_gap, now - self.last_success)
 
     def fail(self, error, is_fatal=False):
         if not self.has_ended:

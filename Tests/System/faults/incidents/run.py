@@ -42,8 +42,9 @@ def run_incident(directory, server, incident_name, *client_names):
             incident.run(trial, nodes)
             nodes.wait_until_ready()
             trial.judge("after")
+            results = {"phases": trial.results, "interruptions": trial.interruptions()}
             nodes.check_end(trial)
-            (logs / "results.json").write_text(json.dumps(trial.results, indent=2))
+            (logs / "results.json").write_text(json.dumps(results, indent=2))
         finally:
             for host in HOSTS:
                 trial.abandon(host)

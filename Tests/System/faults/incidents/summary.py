@@ -1,8 +1,8 @@
-"""Writes the table of recovery times in Docs/GUARANTEES.md."""
+"""Writes the table of interruptions in Docs/reference/FAILURES.md."""
 
 from support.node_processes import ROOT
 
-PAGE = ROOT / "Docs/GUARANTEES.md"
+PAGE = ROOT / "Docs/reference/FAILURES.md"
 BEGIN = "<!-- Begin generated table. Update it with `ROOST_REWRITE=1 .ci/run incidents`. -->"
 END = "<!-- End generated table. -->"
 # The heading of each column, by the first word in the names of its clients.

@@ -33,8 +33,8 @@ SERVER_SECONDS = 3600
 # because a frozen file system must be thawed first.
 ISOLATION = "unshare --net --ipc --pid --mount-proc --kill-child=TERM tini --".split()
 LEGEND = f"""\
-A number is the longest recovery time in seconds, from when the fault has taken effect or from when
-all members are ready again. A pause of up to 5 s counts as 0.
+A number is the longest time between two successes, in seconds. It includes any outage of the whole
+cluster, and the client's usual pause of up to 2 s.
 control  failed, as it does against real etcd ({CONTROL_FAILURES.name})
 known    a Redis client stayed on a slow member, as documented
 FAILED   failed, and isn't listed
@@ -146,7 +146,7 @@ def evaluate(results, shared, options):
     """Returns the text of each cell, and prints the reason for each failure that isn't listed."""
     cells = {(client, name): "ERROR" for client in options.clients for name in options.incidents}
     for client, name in [cell for cell in cells if cell[1] in results]:
-        phases = results[name][client]
+        phases = results[name]["phases"][client]
         failures = {phase: text for phase, text in phases.items() if isinstance(text, str)}
         shared_phases = {phase for phase in phases if (phase, client, name) in shared}
         label = classify(failures, shared_phases)
@@ -156,7 +156,7 @@ def evaluate(results, shared, options):
             label = "control"
         if options.control and shared_phases - set(failures):
             label = "FIXED"
-        cells[client, name] = label or f"{max(phases.values()):.0f}"
+        cells[client, name] = label or f"{results[name]['interruptions'][client]:.0f}"
         for phase in [phase for phase in failures if phase not in shared_phases]:
             print(f"{label}: {phase} {client} {name}: {failures[phase][:200]}")
     return cells

@@ -3,14 +3,25 @@
 from .progress import Progress, classify
 
 
-def recovery_time(successes, errors=(), is_fatal=False):
-    progress = Progress()
+def follow(successes, errors=(), is_fatal=False):
+    progress = Progress(0)
     for now in range(60):
         if now in errors:
             progress.fail("error", is_fatal)
         elif now in successes:
             progress.succeed(now)
-    return progress.recovery_time(10, 60)
+    return progress
+
+
+def recovery_time(successes, errors=(), is_fatal=False):
+    return follow(successes, errors, is_fatal).recovery_time(10, 60)
+
+
+def test_longest_gap_includes_errors_and_short_pauses():
+    assert follow(range(60)).longest_gap == 1
+    assert follow([*range(12), *range(15, 60)]).longest_gap == 4
+    assert follow(range(60), errors=[*range(5, 12), 30]).longest_gap == 8
+    assert follow(range(20, 60)).longest_gap == 20
 
 
 def test_recovery_time_ends_after_last_pause_or_error():
@@ -27,7 +38,7 @@ def test_recovery_requires_steady_progress():
 
 
 def test_recovery_requires_progress_of_every_contender():
-    progress = Progress()
+    progress = Progress(0)
     for now in range(26):
         progress.succeed(now, contender=now % 2 if now < 12 else 0)
     assert progress.recovery_time(0, 26) is None

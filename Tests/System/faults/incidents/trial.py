@@ -34,7 +34,7 @@ class Application:
         self.trial, self.nodes = trial, trial.nodes
         self.client, self.name, self.host = client, name, host
         self.route = trial.clients[client].route
-        self.progress, self.is_running, self.process = Progress(), True, None
+        self.progress, self.is_running, self.process = Progress(time.monotonic()), True, None
         self.log = open(self.nodes.logs / f"{name}.log", "a")
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
@@ -169,6 +169,8 @@ class Trial:
             self.require_progress()
         self.nodes.check_start(self.incident.leader)
         self.has_begun, self.may_restart_watches = True, False
+        for app in self.applications.values():
+            app.progress.longest_gap = 0
         report(f"the incident begins, at a load average of {os.getloadavg()[0]:.1f}")
 
     def strays(self):
@@ -195,6 +197,14 @@ class Trial:
             copies = [results[app.name] for app in apps if app.client == client]
             failures = [result for result in copies if isinstance(result, str)]
             self.results[client][phase] = failures[0] if failures else max(copies)
+
+    def interruptions(self):
+        """Returns the longest time for which a copy of each client went without a success."""
+        apps = self.applications.values()
+        return {
+            client: max(app.progress.longest_gap for app in apps if app.client == client)
+            for client in self.clients
+        }
 
     def measure(self, awaited, min_seconds, recovery_seconds, steady_seconds):
         start, recovered = time.monotonic(), set()
