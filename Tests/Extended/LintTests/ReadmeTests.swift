@@ -71,6 +71,17 @@ import Testing
     }
   }
 
+  @Test func readmeFiguresMatchBenchmarkReport() throws {
+    let report = try SourceFile("Docs/reference/BENCHMARKS.md").text.split(separator: "\n")
+    let rows = try SourceFile("README.md").text.split(separator: "\n").filter { $0.contains("× |") }
+    #expect(!rows.isEmpty)
+    for row in rows {
+      let figures = row.dropLast(2).components(separatedBy: " | ").suffix(3)
+      let isInReport = report.contains { line in figures.allSatisfy { line.contains("| \($0) ") } }
+      #expect(isInReport, "BENCHMARKS.md has other figures: \(row)")
+    }
+  }
+
   @Test func tutorialListingMatchesMailerExample() throws {
     let program = try SourceFile("Docs/Examples/Sources/mailer/Mailer.swift").text
     #expect(try SourceFile("Docs/guides/TUTORIAL.md").text.contains("```swift\n" + program + "```"))
