@@ -1,10 +1,11 @@
 import RoostBase
+import RoostWire
 
 /// The inputs that wait until a call can produce output.
 ///
 /// Many programs handle only the first event of a message, because etcd sends each revision
 /// separately to a client that keeps up. Events are therefore combined only for a client that is
-/// behind, which pays far more for a message than for an event.
+/// behind or reads history, which pays far more for a message than for an event.
 struct CallInbox: Sendable {
   enum Delivery: Sendable {
     /// Consecutive events of the given watches.
@@ -46,17 +47,23 @@ struct CallInbox: Sendable {
   ///
   /// - Parameters:
   ///   - isBetweenRevisions: Returns whether a watch has no part of a revision or buffered events.
+  ///   - isHistory: Returns whether a revision already existed when a watch asked for it.
   ///   - budget: The budget to charge.
   mutating func combineIfBehind(
     where isBetweenRevisions: (UInt32) -> Bool,
+    isHistory: (Revision, UInt32) -> Bool,
     _ budget: inout WorkBudget
   ) {
+    guard combinedCount == 0, let first else { return }
     // The first event doesn't count, because it shows only how many writes committed together.
-    guard combinedCount == 0, let first,
-      revisionCount - first.revisionCount > Self.maxWaitingRevisionCount
-    else { return }
-    combine(isBetweenRevisions, &budget)
-    combinedCount = Int32(deliveries.count)
+    if revisionCount - first.revisionCount > Self.maxWaitingRevisionCount {
+      combine(isBetweenRevisions, &budget)
+      combinedCount = Int32(deliveries.count)
+    } else if case .events(let events, let watches) = first, events[0].revisionCount > 1,
+      watches.allSatisfy({ isHistory(events[0].firstRevision, $0) })
+    {
+      combinedCount = 1
+    }
   }
 
   @discardableResult

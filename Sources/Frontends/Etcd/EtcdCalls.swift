@@ -457,8 +457,10 @@ package struct EtcdCalls: Sendable {
   ) throws(EtcdError) -> [EncodedWatchEvent] {
     guard !activeCall.call.isWritingMessage else { return [] }
     if activeCall.deliveredCount == 0 {
+      let call = activeCall.call
       activeCall.inbox.combineIfBehind(
-        where: { [call = activeCall.call] in (call as? WatchCall)?.isBetweenRevisions($0) == true },
+        where: { (call as? WatchCall)?.isBetweenRevisions($0) == true },
+        isHistory: { (call as? WatchCall)?.isHistory($0, for: $1) == true },
         &turn.context.budget
       )
     }

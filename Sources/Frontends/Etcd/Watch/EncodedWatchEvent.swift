@@ -51,6 +51,7 @@ struct EncodedWatchEvent: Sendable {
   }
 
   var revisionCount: Int { earlierRevisions.count + 1 }
+  var firstRevision: Revision { earlierRevisions.first?.revision ?? revision }
 
   /// Returns an event with only one of the revisions, given its position among them.
   func revision(at index: Int) -> EncodedWatchEvent {

@@ -56,6 +56,8 @@ struct WatchCall: EtcdCall {
     let id: Int64
     let range: KeyRange
     let options: CreateRequest
+    /// The newest revision when the client asked for the watch.
+    let requestedAt: Revision
     /// Whether the watch is waiting for this node to apply the client's earlier writes.
     var isAwaitingBarrier = false
     /// Whether the `created` response has been sent to the client.
@@ -231,7 +233,12 @@ struct WatchCall: EtcdCall {
     }
     while createRequest.id == 0, internalIDs[nextID] != nil { nextID += 1 }
     let id = createRequest.id == 0 ? nextID : createRequest.id
-    var watch = Watch(id: id, range: range, options: createRequest)
+    var watch = Watch(
+      id: id,
+      range: range,
+      options: createRequest,
+      requestedAt: turn.currentRevision
+    )
     if createRequest.id == 0 { nextID += 1 }
     watch.isAwaitingBarrier = createRequest.startRevision > 0 && turn.isLagging
     lastInternalID &+= 1
@@ -446,6 +453,11 @@ struct WatchCall: EtcdCall {
   /// Returns whether a watch's next event would be sent as a message of its own.
   func isBetweenRevisions(_ internalID: UInt32) -> Bool {
     watches[internalID].map { $0.isCreated && $0.partial == nil } ?? false
+  }
+
+  /// Returns whether a revision already existed when a watch asked for it.
+  func isHistory(_ revision: Revision, for internalID: UInt32) -> Bool {
+    watches[internalID].map { $0.options.startRevision > 0 && revision <= $0.requestedAt } ?? false
   }
 
   mutating func handleEvent(

@@ -255,22 +255,28 @@ class Comparison:
         return None
 
     def compare_batching(self, key, count=20):
-        """Requires one response per revision for concurrent puts, which may commit together."""
-        request = pb.WatchCreateRequest(key=key)
-        node = self.choose_node(request)
+        """Compares the responses that report concurrent puts, which may commit together.
+
+        A live watch gets one response per revision, and a later watch of them gets one for all.
+        """
+        node = self.choose_node(pb.WatchCreateRequest(key=key))
         for transport in (lambda client: client), GatewayClient:
-            readers = [WatchReader(transport(client)) for client in self.clients(node)]
-            created = self.exchange(request, node, readers, pb.WatchRequest(create=request))
-            self.revision = created.header.revision + count
-            with ThreadPoolExecutor(count) as pool:
-                for client in self.clients(node):
-                    list(pool.map(client.call, [pb.PutRequest(key=key)] * count))
-            for reader in readers:
-                reader.take_events(created.watch_id, self.revision)
-                reader.stream.close()
-            actual, expected = (reader.header_revisions for reader in readers)
-            if actual != expected:
-                raise Mismatch(request, node, actual, expected)
+            for is_live in True, False:
+                start = 0 if is_live else self.revision - count + 1
+                request = pb.WatchCreateRequest(key=key, start_revision=start)
+                readers = [WatchReader(transport(client)) for client in self.clients(node)]
+                created = self.exchange(request, node, readers, pb.WatchRequest(create=request))
+                if is_live:
+                    self.revision = created.header.revision + count
+                    with ThreadPoolExecutor(count) as pool:
+                        for client in self.clients(node):
+                            list(pool.map(client.call, [pb.PutRequest(key=key)] * count))
+                for reader in readers:
+                    reader.take_events(created.watch_id, self.revision)
+                    reader.stream.close()
+                actual, expected = (reader.header_revisions for reader in readers)
+                if actual != expected:
+                    raise Mismatch(request, node, actual, expected)
 
     def close_gateway_streams(self, readers):
         """Closes a watch's streams if they are its own, and returns whether they were."""
