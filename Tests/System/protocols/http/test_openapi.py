@@ -36,7 +36,7 @@ checks.positive_data_acceptance.enabled = false
 
 # The pattern of an ID also matches 20-digit numbers that exceed 64 bits.
 [[operations]]
-include-operation-id = ["listLeases", "listSessions", "renewLock", "releaseLock"]
+include-operation-id = ["listLeases", "listSessions", "renewLock", "releaseLock", "releaseHolders"]
 checks.positive_data_acceptance.enabled = false
 
 # A schema limits characters, and the server limits bytes.
