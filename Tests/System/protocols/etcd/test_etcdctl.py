@@ -130,7 +130,11 @@ def test_stopping_follower_refuses_connections(nodes, tmp_path):
 
 
 @pytest.mark.timed
-def test_stopping_leader_serves_new_redis_clients(nodes, tmp_path):
+@pytest.mark.parametrize("first_role", ["leader", "follower"])
+def test_stopping_leader_serves_new_redis_clients(nodes, tmp_path, first_role):
     """Sentinel still sends them there."""
-    with stopping_slowly(nodes, nodes.leader(), tmp_path / "events") as access:
+    index = nodes.leader() if first_role == "leader" else nodes.follower()
+    with stopping_slowly(nodes, index, tmp_path / "events") as access:
+        if first_role == "follower":
+            nodes.kvctl("member", "lead", str(index + 1))
         assert access.redis().call("SET", "deploy", "me") == b"OK"
