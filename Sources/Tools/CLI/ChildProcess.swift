@@ -109,24 +109,27 @@ package final class ChildProcess: Sendable {
       // Resume a child that was stopped by Ctrl-Z. The child still owns the terminal, so the user
       // would have no way to resume it.
       if status >> 8 == SIGTSTP { signal(SIGCONT) }
-      if status >> 8 == SIGTTIN || status >> 8 == SIGTTOU { observer?.report(status >> 8) }
+      // This must come second, because SIGCONT discards the observer's pending stop signals.
+      if status >> 8 != SIGSTOP { observer?.report(status >> 8) }
     }
-    // The observer would otherwise count as an orphan.
-    observer?.finish()
-    if awaitsOrphans { waitForOrphans() }
+    if awaitsOrphans { waitForOrphans(observer) } else { observer?.finish() }
     self.status.store(1 << 63 | UInt64(UInt32(bitPattern: status)), ordering: .releasing)
     exitEvent.raise()
   }
 
-  private func waitForOrphans() {
+  private func waitForOrphans(_ observer: SignalObserver?) {
     hasOrphans.store(true, ordering: .relaxed)
     defer { hasOrphans.store(false, ordering: .relaxed) }
-    var status: Int32 = 0
-    while true {
-      // SAFETY: `waitpid` writes a single `Int32` to `status`.
-      let result = unsafe waitpid(-1, &status, 0)
-      if result < 0, errno != EINTR { break }
+    if let observer {
+      // Orphans share the terminal too, so the observer is the last child to exit.
+      while Self.children().contains(where: { $0 != observer.id }) {
+        waitpid(-1, nil, 0)
+        // Listing the children after each exit would take quadratic time.
+        while waitpid(-1, nil, WNOHANG) > 0 {}
+      }
+      observer.finish()
     }
+    while waitpid(-1, nil, 0) >= 0 || errno == EINTR {}
     waitForProcessGroup()
   }
 

@@ -130,6 +130,10 @@ package final class SharedTerminal {
       else { return }
       waiters.append(command)
       warningTime = SystemClock.monotonicNanoseconds() + Self.warningDelay
+    } else if signalNumber == SIGTSTP {
+      // Ctrl-Z may stop only a descendant, whose parent then waits for it forever.
+      send(SIGCONT, to: command)
+      scheduleResumes()
     } else if isLent, sender != getpid(), sender != command {
       // The sender is the terminal, or a nested supervisor that repeats the terminal's signal.
       if signalNumber != SIGWINCH, kill(caller, 0) == 0 { didInterruptCaller = true }

@@ -6,11 +6,13 @@ import RoostPlatform
 ///
 /// `waitpid` reveals neither a signal that the child catches nor a descendant that has stopped.
 final class SignalObserver: Sendable {
-  private let id: Int32
+  let id: Int32
   private let socket: Descriptor
 
   init() throws(SystemError) {
-    let signals = [SIGINT, SIGQUIT, SIGWINCH, SIGTTIN, SIGTTOU, SharedTerminal.requestSignal]
+    let signals = [
+      SIGINT, SIGQUIT, SIGWINCH, SIGTSTP, SIGTTIN, SIGTTOU, SharedTerminal.requestSignal,
+    ]
     var id: Int32 = 0
     // SAFETY: The count matches the array's length, and a single `Int32` is written to `id`.
     let descriptor = unsafe roost_fork_observer(signals, Int32(signals.count), &id)

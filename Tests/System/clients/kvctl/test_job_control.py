@@ -20,6 +20,8 @@ PYTHON = f"#!{sys.executable} -Su\nimport os, signal\n"
 PROGRAMS = {
     "ask": "#!/bin/sh\necho asking >&2; read line </dev/tty; echo got:$line >&2",
     "twice": "#!/bin/sh\nask; ask",
+    # Like a pager, it catches Ctrl-Z and later stops only itself.
+    "defer": "#!/bin/sh\ntrap 'trap - TSTP; kill -TSTP $$' TSTP; ask; ask",
     "await": "#!/bin/sh\necho awaiting; until rm $1 2>/dev/null; do sleep 0.1; done; echo resumed",
     "idle": PYTHON + "signal.signal(2, signal.SIG_DFL); print('idling'); signal.pause()",
     "call": PYTHON
@@ -214,6 +216,24 @@ def test_suspension_with_ctrl_z(shell):
     shell.resume()
     # dash may report the job as stopped, but its lock must be free.
     shell.await_free_lock()
+
+
+def test_ctrl_z_leaves_no_descendant_stopped(shell):
+    """Checks the stops that the command hides, as a shell also does while it waits in `vfork`."""
+    for supervisor, command in itertools.product(SUPERVISORS, ("twice", "defer")):
+        shell.answer(f"{supervisor} sh -c 'trap : TSTP; {command}; true'", "asking")
+        shell.type("\x1a", "^Z")
+        shell.type("secret\n", "got:secret", "prompt:0:")
+
+
+def test_orphans_share_terminal(shell):
+    for source in ("", "</dev/null"):
+        command = "sh -c '(trap : TSTP; await go; twice; true) &'"
+        shell.type(f"$LOCK {command} {source}\n", "holding the lock until its child processes exit")
+        shell.resume("asking")
+        shell.type("secret\n", "got:secret", "asking")
+        shell.type("\x1a", "^Z")
+        shell.type("again\n", "got:again", "prompt:0:")
 
 
 def test_background_job_waits_for_terminal(shell):
