@@ -23,6 +23,8 @@ struct LeaderState: Hashable, Sendable {
   var transfer: LeadershipTransfer?
   /// The local write being monitored for stalls, or `nil` if all entries are durable.
   var localWrite: LocalWrite?
+  /// The local read being monitored for stalls, or `nil` if no commit is waiting for one.
+  var blockingRead: BlockingRead?
   /// The driver's value for heartbeats.
   var attachment: UInt64 = 0
   /// The higher-priority voter that could take over, and the time it became eligible.
@@ -106,6 +108,13 @@ struct LocalWrite: Hashable, Sendable {
     let limit = max(minimum, quorumLatency + min(4 * quorumLatency, 10 * minimum))
     return now.nanoseconds(since: startedAt) >= limit
   }
+}
+
+/// A read for a lagging follower that the next commit depends on.
+struct BlockingRead: Hashable, Sendable {
+  let commitIndex: LogIndex
+  /// The disk counts as stalled if no read completes by this time, not even an abandoned one.
+  let deadline: Instant
 }
 
 struct LeadershipTransfer: Hashable, Sendable {

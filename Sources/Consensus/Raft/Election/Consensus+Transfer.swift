@@ -95,15 +95,16 @@ extension Consensus {
     leaderState?.preferred = nil
   }
 
-  /// Transfers leadership if the local disk has stalled while the followers keep committing.
+  /// Transfers leadership if the local disk has stalled and the followers can commit without it.
   ///
-  /// Otherwise, the cluster would block once the leader's memory fills with unwritten entries.
+  /// Otherwise, the cluster would block once the leader's memory fills with unwritten entries, or
+  /// as soon as the quorum needs a follower that is catching up from the leader's disk.
   mutating func checkLocalDisk(now: Instant, into effects: inout Effects) {
-    guard let write = leaderState?.localWrite else { return }
-    if write.committedAt == nil, write.last <= commitIndex {
+    if let write = leaderState?.localWrite, write.committedAt == nil, write.last <= commitIndex {
       leaderState?.localWrite?.committedAt = now
     }
     guard isDiskStalled(now), leaderState?.transfer == nil else { return }
+    if isReadStalled(now) { readStallCount += 1 }
     do throws(LeadershipTransferError) {
       try transferLeadership(now: now, into: &effects)
     } catch {
@@ -115,8 +116,42 @@ extension Consensus {
   }
 
   private func isDiskStalled(_ now: Instant, for minDuration: Duration? = nil) -> Bool {
-    leaderState?.localWrite?.isStalled(now, for: minDuration ?? settings.minElectionTimeout)
-      ?? false
+    let minDuration = minDuration ?? settings.minElectionTimeout
+    return leaderState?.localWrite?.isStalled(now, for: minDuration) == true
+      || isReadStalled(now)
+  }
+
+  private func isReadStalled(_ now: Instant) -> Bool {
+    guard let read = leaderState?.blockingRead else { return false }
+    return now >= read.deadline
+  }
+
+  /// Starts or stops timing a read that keeps the followers from committing.
+  mutating func updateBlockingRead(now: Instant) {
+    guard isQuorumCatchingUp(now) else {
+      leaderState?.blockingRead = nil
+      if isEstablished { readStallCount = 0 }
+      return
+    }
+    // Keep the deadline until something commits, even if a retry has abandoned the read.
+    guard leaderState?.blockingRead?.commitIndex != commitIndex else { return }
+    let isReading = leaderState?.progress.contains { $0.hasPendingRead } == true
+    let deadline = now.advanced(by: settings.minElectionTimeout * (2 << readStallCount))
+    leaderState?.blockingRead =
+      isReading ? BlockingRead(commitIndex: commitIndex, deadline: deadline) : nil
+  }
+
+  /// Returns whether the followers could commit, if those that need the local disk were up to date.
+  private func isQuorumCatchingUp(_ now: Instant) -> Bool {
+    guard let leaderState else { return false }
+    let nextCommitIndex = max(commitIndex.next, leaderState.noOpIndex)
+    return membership.hasQuorum { voter in
+      guard voter != id, isAlive(voter, now), let slot = leaderState.slot(of: voter) else {
+        return false
+      }
+      let match = leaderState.progress[slot].match
+      return match >= nextCommitIndex || match < log.base.index
+    }
   }
 
   /// Starts an election immediately at the leader's request, skipping the pre-vote.

@@ -284,6 +284,7 @@ extension Consensus {
     into effects: inout Effects
   ) {
     defer { endInput(now: now, into: &effects) }
+    leaderState?.blockingRead = nil
     guard let slot = leaderState?.slot(of: read.follower),
       let progress = leaderState?.progress[slot],
       progress.pendingReadIndex == read.first
@@ -309,13 +310,16 @@ extension Consensus {
     guard let deadline = leaderState?.heartbeatDeadline else { return }
     if now >= deadline {
       if now >= deadline.advanced(by: settings.minElectionTimeout) {
-        // The process was paused, so the write may have completed without being reported yet.
+        // The process was paused, so the I/O may have completed without being reported yet.
         leaderState?.localWrite?.restart(now)
+        leaderState?.blockingRead = nil
       }
       guard isQuorumActive(now) else { return becomeFollower(in: term, now: now, into: &effects) }
       // Only reset the deadline here, so that rounds started by reads don't delay the tasks below.
       leaderState?.heartbeatDeadline = now.advanced(by: settings.heartbeatInterval)
       beginRound(now: now, into: &effects)
+      // Retrying a snapshot transfer abandons its read, so look for pending reads first.
+      updateBlockingRead(now: now)
       tickSnapshots(now: now, into: &effects)
       checkCatchUp(now: now, into: &effects)
       checkLocalDisk(now: now, into: &effects)

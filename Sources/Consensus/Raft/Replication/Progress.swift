@@ -86,6 +86,9 @@ struct Progress: Hashable, Sendable {
     clearInFlight()
   }
 
+  /// Whether the leader is reading entries or a snapshot chunk for this member.
+  var hasPendingRead: Bool { pendingReadIndex != nil || transfer?.pendingReadOffset != nil }
+
   /// Whether flow control allows another append in `replicate` mode.
   func canPipeline(within settings: RaftConfiguration) -> Bool {
     pendingReadIndex == nil && !report.isBacklogged
