@@ -62,7 +62,7 @@ package struct Consensus: Hashable, Sendable {
   var leaderState: LeaderState?
   /// The snapshot currently being received, if any.
   var incoming: IncomingSnapshot?
-  /// The number of times that a read has stalled since this node last led without a blocked quorum.
+  /// The number of times that a read has stalled since this node last led with no member lagging.
   ///
   /// Each stall doubles the time limit, so that a leader stays if every disk is that slow.
   var readStallCount = 0

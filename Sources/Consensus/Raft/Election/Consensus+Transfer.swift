@@ -130,7 +130,7 @@ extension Consensus {
   mutating func updateBlockingRead(now: Instant) {
     guard isQuorumCatchingUp(now) else {
       leaderState?.blockingRead = nil
-      if isEstablished { readStallCount = 0 }
+      if isEstablished, !isAnyMemberCatchingUp(now) { readStallCount = 0 }
       return
     }
     // Keep the deadline until something commits, even if a retry has abandoned the read.
@@ -139,6 +139,11 @@ extension Consensus {
     let deadline = now.advanced(by: settings.minElectionTimeout * (2 << readStallCount))
     leaderState?.blockingRead =
       isReading ? BlockingRead(commitIndex: commitIndex, deadline: deadline) : nil
+  }
+
+  /// Returns whether a live member needs entries or a snapshot from the local disk.
+  private func isAnyMemberCatchingUp(_ now: Instant) -> Bool {
+    leaderState?.progress.contains { $0.match < log.base.index && isAlive($0.id, now) } == true
   }
 
   /// Returns whether the followers could commit, if those that need the local disk were up to date.
