@@ -57,7 +57,6 @@ struct SnapshotTransfer: Hashable, Sendable {
 
   mutating func didQuery(_ now: Instant) {
     hasQueried = true
-    pendingReadOffset = nil
     lastProgressAt = now
   }
 
