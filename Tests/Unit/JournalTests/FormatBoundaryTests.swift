@@ -185,6 +185,7 @@ import Testing
     let cases = [
       (summary(2, 1, 1, 5, 2), summary(2, 0, 3, 4, 1), summary(2, 1, 1, 5, 2)),
       (summary(2, 0, 1, 2, 1), summary(2, 3, 3, 4, 2), summary(2, 3, 1, 4, 2)),
+      (summary(2, 1, 1, 2, 1), summary(2, 3, 3, 4, 2), summary(2, 3, 1, 4, 2)),
       (summary(2, 0, 1, 2, 1), summary(1, 3, 4, 3, 1), summary(2, 0, 1, 4, 1)),
       (summary(2, 1, 1, 2, 1), summary(3, 0, 1, 1, 1), summary(3, 0, 1, 2, 1)),
     ]

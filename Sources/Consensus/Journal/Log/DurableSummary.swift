@@ -28,13 +28,14 @@ package struct DurableSummary: Hashable, Sendable {
     if last >= lastPositionBeforeCorruption { lastPositionBeforeCorruption = .start }
   }
 
-  /// Merges another summary from the same node into this one.
+  /// Merges a summary that the same node wrote later into this one.
   ///
+  /// If the two have different votes in one term, the first was in a torn write and was never sent.
   /// The node may have acknowledged entries through `other.last`, so `lastPositionBeforeCorruption`
   /// is raised to at least that position.
   mutating func merge(_ other: DurableSummary) {
     if other.hardState.term > hardState.term
-      || (other.hardState.term == hardState.term && hardState.vote == .zero)
+      || (other.hardState.term == hardState.term && other.hardState.vote != .zero)
     {
       hardState = other.hardState
     }
