@@ -10,6 +10,8 @@ import RoostRaft
 ///   is neither is corrupt.
 /// - Each group records which groups were durable when it was written. If one of those is missing,
 ///   the log is corrupt.
+/// - A torn write only adds groups with new numbers. If an earlier truncation's header or a reused
+///   number follows the end of the log, the log is corrupt.
 /// - Anything else is truncated as a torn tail. An acknowledged group looks the same if one of its
 ///   sectors turned to zeros, and no other group was written after it became durable.
 ///
@@ -496,8 +498,11 @@ extension Recovery {
       !isVoid(LogOffset(segment: file.number, offset: 0))
     {
       evidence.hasContent = true
-      // This header records a truncation, which may have discarded the groups with the latest vote.
-      if header.voidStart != nil { evidence.summary.merge(header.summary) }
+      if header.voidStart != nil {
+        // The truncation may have discarded the groups with the latest vote.
+        evidence.summary.merge(header.summary)
+        evidence.addGap(image.corruption(0, "the log ends before an earlier cut"))
+      }
     }
     for offset in writtenOffsets
     where !isVoid(LogOffset(segment: file.number, offset: offset)) {
@@ -563,6 +568,11 @@ struct Evidence {
     lastCorruptOffset = max(lastCorruptOffset, location)
   }
 
+  /// Records that intact data doesn't continue the log. The loss precedes it, so it hides no vote.
+  mutating func addGap(_ corruption: Corruption) {
+    add(corruption, at: LogOffset(segment: 0, offset: 0))
+  }
+
   mutating func scan(at offset: Int, in image: SegmentImage) {
     let location = LogOffset(segment: image.number, offset: offset)
     switch image.state(at: offset) {
@@ -582,10 +592,9 @@ struct Evidence {
       let byteCount = kind == .header ? header.byteCount : Sector.byteCount
       knownEnd = max(knownEnd, LogOffset(segment: image.number, offset: offset + byteCount))
       if header.durableThrough >= expectedGroup {
-        add(
-          image.corruption(offset, "preceding group \(expectedGroup) is missing"),
-          at: LogOffset(segment: 0, offset: 0)
-        )
+        addGap(image.corruption(offset, "preceding group \(expectedGroup) is missing"))
+      } else if header.number < expectedGroup {
+        addGap(image.corruption(offset, "group \(header.number) follows a cut that is missing"))
       }
     }
     hasContent = true
