@@ -318,7 +318,6 @@ extension Consensus {
       // Only reset the deadline here, so that rounds started by reads don't delay the tasks below.
       leaderState?.heartbeatDeadline = now.advanced(by: settings.heartbeatInterval)
       beginRound(now: now, into: &effects)
-      // Retrying a snapshot transfer abandons its read, so look for pending reads first.
       updateBlockingRead(now: now)
       tickSnapshots(now: now, into: &effects)
       checkCatchUp(now: now, into: &effects)

@@ -230,9 +230,9 @@ extension Consensus {
       guard let transfer = leaderState?.progress[slot].transfer,
         now >= transfer.lastProgressAt.advanced(by: settings.minElectionTimeout)
       else { continue }
-      // Switch to the latest snapshot if the follower has been sent nothing. Otherwise, resume the
-      // same snapshot for as long as its file exists, even after a long outage.
-      if transfer.nextOffset == 0 {
+      // Switch to the latest snapshot if nothing has been sent or is being read. Otherwise, resume
+      // the same snapshot for as long as its file exists, even after a long outage.
+      if transfer.nextOffset == 0, transfer.pendingReadOffset == nil {
         restartSnapshot(for: slot, now: now, into: &effects)
       } else {
         leaderState?.progress[slot].transfer?.didQuery(now)
