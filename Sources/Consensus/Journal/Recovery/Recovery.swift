@@ -501,7 +501,9 @@ extension Recovery {
       if header.voidStart != nil {
         // The truncation may have discarded the groups with the latest vote.
         evidence.summary.merge(header.summary)
-        evidence.addGap(image.corruption(0, "the log ends before an earlier cut"))
+        let name = FileName.segment(end.segment)
+        let reason = "the log ends before the cut that \(file.name) records"
+        evidence.addGap(Corruption(file: name, offset: end.offset, reason: reason))
       }
     }
     for offset in writtenOffsets
@@ -568,7 +570,9 @@ struct Evidence {
     lastCorruptOffset = max(lastCorruptOffset, location)
   }
 
-  /// Records that intact data doesn't continue the log. The loss precedes it, so it hides no vote.
+  /// Records that intact data doesn't continue the log.
+  ///
+  /// The loss precedes that data, so it can't hide the latest vote.
   mutating func addGap(_ corruption: Corruption) {
     add(corruption, at: LogOffset(segment: 0, offset: 0))
   }
