@@ -136,16 +136,17 @@ def test_pager_keeps_terminal(shell):
 
 
 def test_command_prompts_despite_piped_input(shell):
+    # Nothing writes to the pipe, because bash takes the terminal back if a builtin gets SIGPIPE.
     # In the last one, a parent that catches the signal hides its child's stop.
     commands = ("ask", "password", "sh -c 'trap : TTIN; ask; true'")
     for supervisor, command in itertools.product(SUPERVISORS, commands):
-        shell.answer(f"echo | {supervisor} {command}", "prompt:0:")
-    shell.answer("output=$(echo | $LOCK ask)", "prompt:0:")
+        shell.answer(f"true | {supervisor} {command}", "prompt:0:")
+    shell.answer("output=$(true | $LOCK ask)", "prompt:0:")
 
 
 def test_terminal_returns_after_command(shell):
     """Checks that a pipeline and a script can read after the command has."""
-    shell.answer("sh -c 'echo | $LOCK ask; ask'", "asking")
+    shell.answer("sh -c 'true | $LOCK ask; ask'", "asking")
     shell.type("again\n", "got:again", "prompt:0:")
     shell.answer("$LOCK sh -c 'ask; await go' | sh -c 'read line; ask; cat'", "asking")
     shell.type("again\n", "got:again")
@@ -163,12 +164,12 @@ def test_command_that_ignores_stops_gets_terminal(shell):
 
 
 def test_interrupt_ends_calling_script(shell):
-    for script, supervisor, pipe in itertools.product(("sh", "bash"), SUPERVISORS, ("", "echo |")):
+    for script, supervisor, pipe in itertools.product(("sh", "bash"), SUPERVISORS, ("", "true |")):
         shell.type(f"{script} -c '{pipe} {supervisor} idle; touch continued'\n", "idling")
         shell.type("\x03", "prompt:130:")
     for supervisor in ("$LOCK", "kvctl watch config --"):
         shell.answer(
-            f"""bash -c 'echo | {supervisor} sh -c "ask; idle"; touch continued'""", "idling"
+            f"""bash -c 'true | {supervisor} sh -c "ask; idle"; touch continued'""", "idling"
         )
         shell.type("\x03", "prompt:130:")
     assert not (shell.home / "continued").exists()
@@ -185,7 +186,7 @@ def test_stranded_command_releases_lock(shell):
 
 def test_terminal_signals_arrive_once(shell):
     for columns, (supervisor, pipe) in enumerate(
-        itertools.product(SUPERVISORS, ("", "echo |")), 81
+        itertools.product(SUPERVISORS, ("", "true |")), 81
     ):
         shell.type(f"{pipe} {supervisor} record\n", "[]")
         shell.type("\x03", "[SIGINT]")
@@ -195,14 +196,14 @@ def test_terminal_signals_arrive_once(shell):
 
 
 def test_quit_reaches_command_and_script(shell):
-    for pipe in ("", "echo |"):
+    for pipe in ("", "true |"):
         command = """$LOCK sh -c "trap : QUIT; record; true" """
         shell.type(f"""sh -c 'trap "exit 7" QUIT; {pipe} {command}; true'\n""", "[]")
         shell.type("\x1c", "[SIGQUIT]", "prompt:7:")
 
 
 def test_suspension_with_ctrl_z(shell):
-    for command in ("$LOCK twice", "echo | $LOCK twice", "sh -c '$LOCK twice; true'"):
+    for command in ("$LOCK twice", "true | $LOCK twice", "sh -c '$LOCK twice; true'"):
         shell.answer(command, "asking")
         shell.type("\x1a", "^Z")
         shell.type("secret\n", "got:secret", "prompt:0:")
@@ -258,7 +259,7 @@ def test_interactive_shell_has_job_control(shell):
 
 def test_descendants_stop_when_kvctl_is_killed_or_stopped(shell):
     for number in (signal.SIGKILL, signal.SIGSTOP):
-        shell.answer("echo | kvctl lock short -- stubborn")
+        shell.answer("true | kvctl lock short -- stubborn")
         os.kill(int((shell.home / "kvctl.pid").read_text()), number)
         shell.expect("prompt:")
         # This needs the shell to have kept the terminal. Other tests measure the deadline.
