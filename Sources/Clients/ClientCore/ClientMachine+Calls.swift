@@ -252,10 +252,10 @@ extension ClientMachine {
   ) {
     // A later timeout must not be blamed on an outage that has ended.
     endpoints[index].failure = nil
-    guard calls[id]?.acquire != nil, case .lock(.waiting) = try? Reply(decodingAll: body) else {
+    guard calls[id]?.acquire != nil, let reply = try? Reply(decodingAll: body) else {
       return finish(id, with: .replied(body), now: now, into: &effects)
     }
-    park(id, at: index, now: now)
+    didAnswerAcquire(id, with: reply, from: index, now: now, into: &effects)
   }
 
   private mutating func retry(
@@ -377,7 +377,8 @@ extension ClientMachine {
     if call?.queuedEndpoint != nil {
       switch reason {
       // The cluster's error is final for a queued acquire, which is given up if it still exists.
-      case .sessionEnded, .rejected: isUncertain = false
+      // One that can't wait is parked only if it was granted.
+      case .sessionEnded, .rejected: isUncertain = call?.acquire?.wait == 0
       case .unreachable, .noQuorum, .timedOut, .cancelled, .closed: isUncertain = true
       }
     }

@@ -5,11 +5,43 @@ import RoostWire
 extension ClientMachine {
   // MARK: Queued acquires
 
-  /// Sets aside an acquire that the server has added to a lock's wait queue.
+  /// Parks or completes an acquire after a reply or an event, which can arrive in either order.
+  mutating func didAnswerAcquire(
+    _ id: CallID,
+    with reply: Reply,
+    from index: Int,
+    now: Instant,
+    into effects: inout ClientEffects
+  ) {
+    if case .lock(.waiting) = reply { return park(id, at: index, now: now) }
+    if reply.grantedToken != nil, withholdGrant(of: id, now: now) {
+      return park(id, at: index, now: now)
+    }
+    // The client ignores revocations while it withholds a grant, so a renewal must check it.
+    if calls[id]?.withheldUntil != nil { renewSession(by: now) }
+    finish(id, with: .replied(reply.encoded()), now: now, into: &effects)
+  }
+
+  /// Withholds a grant that would be lost at once without a renewal, and returns whether it did.
   ///
-  /// The call stays parked until its result arrives as an event on the same connection.
-  mutating func park(_ id: CallID, at index: Int, now: Instant) {
+  /// After an outage, a grant can precede the first renewal. It waits for only one TTL, so that a
+  /// client whose renewals keep failing reports the loss instead of holding the lock forever.
+  private mutating func withholdGrant(of id: CallID, now: Instant) -> Bool {
+    guard case .open(let state) = session, calls[id]?.request?.session == state.id,
+      now >= lockLossDeadline(state)
+    else { return false }
+    if let limit = calls[id]?.withheldUntil { return now < limit }
+    let limit = now.advanced(by: state.ttl)
+    calls[id]?.withheldUntil = limit
+    deadlines.set(id, at: limit)
+    return true
+  }
+
+  /// Sets aside an acquire until an event on the same connection completes it, or it is resent.
+  private mutating func park(_ id: CallID, at index: Int, now: Instant) {
     guard let request = calls[id]?.request else { return }
+    // A call that is already parked must stop counting as a listener of its previous endpoint.
+    move(id, to: .none)
     calls[id]?.queuedEndpoint = index
     calls[id]?.noQuorumSince = nil
     calls[id]?.rejection = nil
@@ -21,23 +53,14 @@ extension ClientMachine {
   }
 
   /// Resends the acquires that were waiting for an event from the given endpoint.
-  mutating func resendParked(for index: Int) {
+  mutating func resendParked(for index: Int) { resendParked { $0.queuedEndpoint == index } }
+
+  mutating func resendParked(where matches: (PendingCall) -> Bool) {
     var next = calls.first(of: parkedQueue)
     while let id = next {
       next = calls.next(after: id)
-      if calls[id]?.queuedEndpoint == index { move(id, to: .waiting) }
+      if let call = calls[id], matches(call) { move(id, to: .waiting) }
     }
-  }
-
-  /// Completes an acquire with its final reply, which can overtake the reply that queued it.
-  mutating func completeAcquire(
-    _ sequence: SequenceNumber,
-    _ reply: Reply,
-    now: Instant,
-    into effects: inout ClientEffects
-  ) {
-    guard let id = acquireCalls[sequence] else { return }
-    finish(id, with: .replied(reply.encoded()), now: now, into: &effects)
   }
 
   // MARK: Abandoned calls

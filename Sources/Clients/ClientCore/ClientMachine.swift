@@ -22,7 +22,7 @@ package struct ClientMachine: Sendable {
   ///
   /// The retry delay is constant, so appending keeps the queue sorted by retry time.
   var retryQueue = CallTable.Queue()
-  /// Acquires that are waiting in a lock's queue on the server.
+  /// Acquires that are waiting in a lock's queue on the server, or for the session to be renewed.
   var parkedQueue = CallTable.Queue()
   /// The unfinished acquires, indexed by sequence number.
   var acquireCalls: [SequenceNumber: CallID] = [:]

@@ -51,6 +51,13 @@ extension ClientMachine {
     }
   }
 
+  /// Brings the next renewal forward, if it is due later than `time`.
+  mutating func renewSession(by time: Instant) {
+    guard case .open(var state) = session else { return }
+    state.renewAt = min(state.renewAt, time)
+    session = .open(state)
+  }
+
   /// The time of the next session renewal or lock loss notice, whichever comes first.
   var sessionDeadline: Instant {
     guard case .open(let state) = session else { return .distantFuture }
@@ -168,6 +175,7 @@ extension ClientMachine {
       didCheckGrants(tokens, statuses, into: &effects)
       fallthrough
     case (.command(.keepAlive), .done):
+      resendParked { $0.withheldUntil != nil }
       let sentAt = call.sentAt ?? now
       state.renewAt = sentAt.advanced(by: state.ttl / 3)
       state.validUntil = max(state.validUntil, Self.conservativeExpiry(state.ttl, from: sentAt))

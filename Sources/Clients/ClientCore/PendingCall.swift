@@ -25,7 +25,7 @@ struct PendingCall: Sendable {
     /// Waiting for the retry delay to elapse.
     case awaitingRetry
     case sent(Int)
-    /// Executed by the cluster and waiting in a lock's queue.
+    /// Executed by the cluster, and waiting in a lock's queue or for the session to be renewed.
     case parked
   }
 
@@ -53,8 +53,10 @@ struct PendingCall: Sendable {
   var retryAt = Instant(nanoseconds: 0)
   /// The time at which nodes started reporting that there is no leader.
   var noQuorumSince: Instant?
-  /// The index of the endpoint that last reported this acquire as queued.
+  /// The index of the endpoint whose answer last parked this acquire.
   var queuedEndpoint: Int?
+  /// The time until which this acquire's grant may wait for the session to be renewed.
+  var withheldUntil: Instant?
 
   var pinnedEndpoint: Int? {
     switch kind {

@@ -9,8 +9,11 @@ import Testing
 @Suite(.hangTimeout) struct WorkQueueTests {
   private struct JobError: Error {}
 
-  private static func withCluster(_ body: (TestCluster) async throws -> Void) async throws {
-    try await TestCluster.with(members: 1) { test in
+  private static func withCluster(
+    members: Int = 1,
+    _ body: (TestCluster) async throws -> Void
+  ) async throws {
+    try await TestCluster.with(members: members) { test in
       try await test.withFastForward { try await body(test) }
     }
   }
@@ -307,6 +310,29 @@ import Testing
       try await WorkQueue<Int>("w", in: test.cluster).waitUntilEmpty()
       #expect(try await element == 1)
       #expect(jobs.elements == [2])
+    }
+  }
+
+  /// Regression test: until the next renewal, each claim was lost at once and used up an attempt.
+  @Test func outageThatSessionSurvivesCostsOneAttempt() async throws {
+    // The outages end at different points in the cycle of failing renewals.
+    for milliseconds in stride(from: 3000, to: 3800, by: 250) {
+      try await Self.withCluster(members: 3) { test in
+        let queue = WorkQueue<Int>("w", maxAttempts: 3, in: try Self.client(of: test))
+        let attempts = Recording<Int>()
+        try await queue.add(1)
+        try await Self.drain(queue) { delivery in
+          attempts.append(delivery.attempt)
+          if delivery.attempt == 1 {
+            for member in 1...2 {
+              await test.inject(.isolation, into: .number(member), for: .milliseconds(milliseconds))
+            }
+          }
+          try await test.clock.sleep(for: delivery.attempt == 1 ? .seconds(60) : .milliseconds(100))
+        }
+        let deadCount = try await queue.deadLetters.count()
+        #expect(attempts.elements == [1, 2] && deadCount == 0, "outage of \(milliseconds) ms")
+      }
     }
   }
 

@@ -149,6 +149,85 @@ import Testing
     #expect(harness.effects.notices == [.lockLost(token: 41, .unproven)])
   }
 
+  /// Lets time pass while the node answers every renewal with the same reply.
+  private static func answerRenewals(
+    with reply: Reply,
+    for duration: Duration,
+    _ harness: inout ClientMachineHarness,
+    on link: LinkID
+  ) throws {
+    for _ in 0..<Int(duration / .milliseconds(100)) {
+      harness.advanceTime(.milliseconds(100))
+      for frame in try harness.takeFrames() where frame.kind == .request {
+        guard try Request(decodingAll: frame.body).command == .keepAlive else { continue }
+        harness.deliverReply(CallID(frame.correlation), reply, on: link)
+      }
+      harness.receive([], on: link)
+    }
+  }
+
+  /// What happens after a grant has reached a client whose session is overdue for renewal.
+  enum OverdueSession: CaseIterable { case isRenewed, expires, staysOverdue, isCancelled }
+
+  @Test(arguments: OverdueSession.allCases, [false, true])
+  func grantWaitsForOverdueRenewal(outcome: OverdueSession, isEvent: Bool) throws {
+    var (harness, link) = try Self.makeSession()
+    let rejection = Reply.failure(Failure(.diskFull))
+    try Self.answerRenewals(with: rejection, for: .seconds(9), &harness, on: link)
+    let acquire = Acquire([Acquire.Target([108])], wait: isEvent ? .max : 0)
+    let id = harness.call(.command(.acquire(acquire)), within: .seconds(60))
+    let granted = Reply.lock(.granted(token: 41))
+    if isEvent {
+      harness.deliverEvent(.lockResolved(SequenceNumber(2), granted), forSession: 9, on: link)
+    }
+    harness.deliverReply(id, isEvent ? .lock(.waiting(ahead: 1)) : granted, on: link)
+    #expect(harness.result(of: id) == nil && harness.effects.notices.isEmpty)
+    _ = try harness.takeFrames()
+    harness.sentRequests = []
+    switch outcome {
+    case .isRenewed:
+      try Self.answerRenewals(with: .done, for: .milliseconds(500), &harness, on: link)
+      _ = try harness.takeFrames()
+      #expect(harness.sentRequests.contains { $0.correlation == id.rawValue })
+      harness.deliverReply(id, granted, on: link)
+      #expect(harness.machine.holds(41) && harness.effects.notices.isEmpty)
+      let check = try #require(try harness.takeFrames().last { $0.kind == .request })
+      #expect(try Request(decodingAll: check.body).command == .keepAliveWithGrants([41]))
+    case .expires:
+      let expiry = Reply.failure(Failure(.sessionExpired))
+      try Self.answerRenewals(with: expiry, for: .milliseconds(500), &harness, on: link)
+      #expect(harness.failure(of: id)?.reason == .sessionEnded)
+      #expect(harness.failure(of: id)?.mayHaveExecuted == !isEvent)
+    case .staysOverdue:
+      try Self.answerRenewals(with: rejection, for: Self.ttl, &harness, on: link)
+      #expect(harness.sentRequests.count { $0.correlation == id.rawValue } == 1)
+      harness.deliverReply(id, granted, on: link)
+      #expect(harness.effects.notices == [.lockLost(token: 41, .unproven)])
+    case .isCancelled:
+      harness.machine.cancel(id, now: harness.now, into: &harness.effects)
+      _ = try harness.takeFrames()
+      let commands = try harness.sentRequests.map { try Request(decodingAll: $0.body).command }
+      #expect(commands.contains(.cancelAcquire(SequenceNumber(2))))
+    }
+  }
+
+  /// Regression test: one node was probed forever, and the other counted as idle while in use.
+  @Test func acquireThatIsParkedAgainCountsOnlyForItsLastNode() throws {
+    var (harness, link) = try Self.makeSession(endpoints: 2)
+    let id = harness.call(Self.acquire(), within: .seconds(60))
+    harness.deliverReply(id, .failure(Failure(.notLeader, detail: 2)), on: link)
+    harness.advanceTime(.milliseconds(50))
+    let otherLink = try harness.accept(leader: 2)
+    harness.deliverReply(id, .lock(.waiting(ahead: 1)), on: otherLink)
+    harness.deliverReply(id, .lock(.waiting(ahead: 1)), on: link)
+    harness.deliverReply(id, .lock(.granted(token: 41)), on: link)
+    harness.deliverStatus(on: link)
+    harness.deliverStatus(on: otherLink)
+    _ = try harness.takeFrames()
+    harness.advanceTime(.seconds(2))
+    #expect(try harness.takeFrames().isEmpty, "an idle client has no reason to probe")
+  }
+
   @Test func sessionExpiryDropsLocksAndFailsQueuedAcquires() throws {
     var (harness, link) = try Self.makeLockHolder()
     let queuedAcquire = harness.call(Self.acquire(109), within: .seconds(60))
