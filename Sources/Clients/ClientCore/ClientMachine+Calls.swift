@@ -27,6 +27,7 @@ extension ClientMachine {
     case .parked:
       if let index = calls[id]?.queuedEndpoint { endpoints[index].listenerCount -= 1 }
       calls.remove(id, from: &parkedQueue)
+    case .withheld: calls.remove(id, from: &withheldQueue)
     case .pinned(let index): calls.remove(id, from: &endpoints[index].pinned)
     case .sent(let index):
       calls.remove(id, from: &endpoints[index].inFlight)
@@ -46,6 +47,7 @@ extension ClientMachine {
     case .parked:
       if let index = calls[id]?.queuedEndpoint { endpoints[index].listenerCount += 1 }
       calls.append(id, to: &parkedQueue)
+    case .withheld: calls.append(id, to: &withheldQueue)
     case .pinned(let index): calls.append(id, to: &endpoints[index].pinned)
     case .sent(let index): calls.append(id, to: &endpoints[index].inFlight)
     }
@@ -158,7 +160,7 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard let call = calls[id] else { return }
+    guard let call = calls[id], call.location != .withheld else { return }
     // The responses of a particular endpoint aren't encoded as `Reply`.
     if call.pinnedEndpoint != nil {
       return finish(id, with: .replied(body), now: now, into: &effects)
@@ -255,7 +257,8 @@ extension ClientMachine {
     guard calls[id]?.acquire != nil, let reply = try? Reply(decodingAll: body) else {
       return finish(id, with: .replied(body), now: now, into: &effects)
     }
-    didAnswerAcquire(id, with: reply, from: index, now: now, into: &effects)
+    if case .lock(.waiting) = reply { return park(id, at: index, now: now) }
+    completeAcquire(id, with: reply, now: now, into: &effects)
   }
 
   private mutating func retry(
@@ -311,7 +314,7 @@ extension ClientMachine {
 
   // MARK: Completion
 
-  /// Handles expired call deadlines, quorum timeouts, and resend timers for queued acquires.
+  /// Handles expired call deadlines, quorum timeouts, and the timers of acquires.
   mutating func processDeadlines(now: Instant, into effects: inout ClientEffects) {
     while let timer = deadlines.first, now >= timer.time {
       deadlines.removeFirst()
@@ -319,6 +322,8 @@ extension ClientMachine {
       if now >= call.deadline {
         if case .sent(let index) = call.location { endpoints[index].hasOverdueResponse = true }
         finish(timer.call, .timedOut, now: now, into: &effects)
+      } else if let grant = call.withheldGrant {
+        if now >= grant.deadline { deliver(grant, now: now, into: &effects) }
       } else {
         failIfWithoutQuorum(timer.call, now: now, into: &effects)
         if calls[timer.call]?.location == .parked { move(timer.call, to: .waiting) }
@@ -377,8 +382,7 @@ extension ClientMachine {
     if call?.queuedEndpoint != nil {
       switch reason {
       // The cluster's error is final for a queued acquire, which is given up if it still exists.
-      // One that can't wait is parked only if it was granted.
-      case .sessionEnded, .rejected: isUncertain = call?.acquire?.wait == 0
+      case .sessionEnded, .rejected: isUncertain = false
       case .unreachable, .noQuorum, .timedOut, .cancelled, .closed: isUncertain = true
       }
     }

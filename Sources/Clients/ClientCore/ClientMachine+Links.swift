@@ -103,7 +103,7 @@ extension ClientMachine {
         try dispatchReply(header.correlationID, body, from: index, now: now, into: &effects)
       case .event:
         let event = try Event(decodingAll: body)
-        handleEvent(event, of: header.correlationID, from: index, now: now, into: &effects)
+        handleEvent(event, of: header.correlationID, now: now, into: &effects)
       default: throw .invalid("frame kind")
       }
     }
@@ -135,7 +135,6 @@ extension ClientMachine {
   private mutating func handleEvent(
     _ event: Event,
     of session: UInt64,
-    from index: Int,
     now: Instant,
     into effects: inout ClientEffects
   ) {
@@ -143,9 +142,12 @@ extension ClientMachine {
     case .watch(let event): handleWatchEvent(event, into: &effects)
     case .lockResolved(let sequence, let reply):
       guard isOpen(SessionID(session)), let id = acquireCalls[sequence] else { return }
-      didAnswerAcquire(id, with: reply, from: index, now: now, into: &effects)
+      completeAcquire(id, with: reply, now: now, into: &effects)
     case .lockLost(let token, _):
       guard isOpen(SessionID(session)) else { return }
+      for grant in withheldGrants where grant.token == token {
+        deliver(grant, now: now, into: &effects)
+      }
       dropGrant(token, .forced, into: &effects)
     }
   }
@@ -196,9 +198,10 @@ extension ClientMachine {
 
   /// Queues the calls and watches of a connection that has ended to be sent again.
   mutating func abandonConnection(_ index: Int, now: Instant, into effects: inout ClientEffects) {
-    if endpoints[index].isOpen, !heldGrants.isEmpty {
+    if endpoints[index].isOpen, !heldGrants.isEmpty, case .open(var state) = session {
       // Revocations can't reach the session until it sends a request on another connection.
-      renewSession(by: now.advanced(by: .seconds(1)))
+      state.renewAt = min(state.renewAt, now.advanced(by: .seconds(1)))
+      session = .open(state)
     }
     endpoints[index].resetConnection()
     requeueSentCalls(from: index)

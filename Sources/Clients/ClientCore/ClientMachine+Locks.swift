@@ -5,40 +5,10 @@ import RoostWire
 extension ClientMachine {
   // MARK: Queued acquires
 
-  /// Parks or completes an acquire after a reply or an event, which can arrive in either order.
-  mutating func didAnswerAcquire(
-    _ id: CallID,
-    with reply: Reply,
-    from index: Int,
-    now: Instant,
-    into effects: inout ClientEffects
-  ) {
-    if case .lock(.waiting) = reply { return park(id, at: index, now: now) }
-    if reply.grantedToken != nil, withholdGrant(of: id, now: now) {
-      return park(id, at: index, now: now)
-    }
-    // The client ignores revocations while it withholds a grant, so a renewal must check it.
-    if calls[id]?.withheldUntil != nil { renewSession(by: now) }
-    finish(id, with: .replied(reply.encoded()), now: now, into: &effects)
-  }
-
-  /// Withholds a grant that would be lost at once without a renewal, and returns whether it did.
+  /// Sets aside an acquire that the server has added to a lock's wait queue.
   ///
-  /// After an outage, a grant can precede the first renewal. It waits for only one TTL, so that a
-  /// client whose renewals keep failing reports the loss instead of holding the lock forever.
-  private mutating func withholdGrant(of id: CallID, now: Instant) -> Bool {
-    guard case .open(let state) = session, calls[id]?.request?.session == state.id,
-      now >= lockLossDeadline(state)
-    else { return false }
-    if let limit = calls[id]?.withheldUntil { return now < limit }
-    let limit = now.advanced(by: state.ttl)
-    calls[id]?.withheldUntil = limit
-    deadlines.set(id, at: limit)
-    return true
-  }
-
-  /// Sets aside an acquire until an event on the same connection completes it, or it is resent.
-  private mutating func park(_ id: CallID, at index: Int, now: Instant) {
+  /// The call stays parked until its result arrives as an event on the same connection.
+  mutating func park(_ id: CallID, at index: Int, now: Instant) {
     guard let request = calls[id]?.request else { return }
     // A call that is already parked must stop counting as a listener of its previous endpoint.
     move(id, to: .none)
@@ -53,14 +23,55 @@ extension ClientMachine {
   }
 
   /// Resends the acquires that were waiting for an event from the given endpoint.
-  mutating func resendParked(for index: Int) { resendParked { $0.queuedEndpoint == index } }
-
-  mutating func resendParked(where matches: (PendingCall) -> Bool) {
+  mutating func resendParked(for index: Int) {
     var next = calls.first(of: parkedQueue)
     while let id = next {
       next = calls.next(after: id)
-      if let call = calls[id], matches(call) { move(id, to: .waiting) }
+      if calls[id]?.queuedEndpoint == index { move(id, to: .waiting) }
     }
+  }
+
+  /// Completes an acquire with its final reply, which can overtake the reply that queued it.
+  ///
+  /// After an outage, a grant can precede the first renewal, and would be lost at once. It is
+  /// withheld until a renewal confirms it, the grant is lost, or one TTL has passed. Without the
+  /// limit, a client whose renewals execute but always time out would hold the lock forever.
+  mutating func completeAcquire(
+    _ id: CallID,
+    with reply: Reply,
+    now: Instant,
+    into effects: inout ClientEffects
+  ) {
+    guard let call = calls[id], call.location != .withheld else { return }
+    guard let token = reply.grantedToken, case .open(let state) = session,
+      let request = call.request, request.session == state.id, now >= lockLossDeadline(state)
+    else { return finish(id, with: .replied(reply.encoded()), now: now, into: &effects) }
+    let deadline = now.advanced(by: state.ttl)
+    move(id, to: .withheld)
+    calls[id]?.withheldGrant = WithheldGrant(
+      call: id,
+      token: token,
+      reply: reply.encoded(),
+      deadline: deadline
+    )
+    // If the call times out or is canceled now, it has been executed.
+    calls[id]?.hasUnknownOutcome = true
+    calls[id]?.rejection = nil
+    updateWindow(of: request.session) { $0.markSkippable(request.sequence) }
+    deadlines.set(id, at: deadline)
+  }
+
+  // MARK: Withheld grants
+
+  /// The grants that are waiting for the session to be renewed, oldest first.
+  var withheldGrants: [WithheldGrant] {
+    guard let first = calls.first(of: withheldQueue) else { return [] }
+    return sequence(first: first, next: calls.next).compactMap { calls[$0]?.withheldGrant }
+  }
+
+  /// Completes the acquire of a withheld grant, which then counts as held.
+  mutating func deliver(_ grant: WithheldGrant, now: Instant, into effects: inout ClientEffects) {
+    finish(grant.call, with: .replied(grant.reply), now: now, into: &effects)
   }
 
   // MARK: Abandoned calls
@@ -167,7 +178,8 @@ extension ClientMachine {
   /// The event that reports a forced release is sent only once. The client misses it if it is
   /// disconnected, if its node catches up from a snapshot, or if the event overtakes the grant.
   var renewalCommand: Command {
-    let tokens = Array(heldGrants.tokens.prefix(settings.grantsPerRenewal))
+    var tokens = withheldGrants.prefix(settings.grantsPerRenewal).map(\.token)
+    tokens += heldGrants.tokens.prefix(settings.grantsPerRenewal - tokens.count)
     return tokens.isEmpty ? .keepAlive : .keepAliveWithGrants(tokens)
   }
 

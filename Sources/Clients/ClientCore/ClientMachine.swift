@@ -22,8 +22,10 @@ package struct ClientMachine: Sendable {
   ///
   /// The retry delay is constant, so appending keeps the queue sorted by retry time.
   var retryQueue = CallTable.Queue()
-  /// Acquires that are waiting in a lock's queue on the server, or for the session to be renewed.
+  /// Acquires that are waiting in a lock's queue on the server.
   var parkedQueue = CallTable.Queue()
+  /// Acquires that have been granted, and are waiting for the session to be renewed.
+  var withheldQueue = CallTable.Queue()
   /// The unfinished acquires, indexed by sequence number.
   var acquireCalls: [SequenceNumber: CallID] = [:]
   /// All watches, sorted by ID.

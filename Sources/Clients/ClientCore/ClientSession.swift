@@ -51,13 +51,6 @@ extension ClientMachine {
     }
   }
 
-  /// Brings the next renewal forward, if it is due later than `time`.
-  mutating func renewSession(by time: Instant) {
-    guard case .open(var state) = session else { return }
-    state.renewAt = min(state.renewAt, time)
-    session = .open(state)
-  }
-
   /// The time of the next session renewal or lock loss notice, whichever comes first.
   var sessionDeadline: Instant {
     guard case .open(let state) = session else { return .distantFuture }
@@ -170,20 +163,27 @@ extension ClientMachine {
     state.renewal = nil
     var reply: Reply?
     if case .replied(let body) = result { reply = try? Reply(decodingAll: body) }
+    var (tokens, statuses): ([UInt64], [GrantStatus]) = ([], [])
     switch (call.kind, reply) {
-    case (.command(.keepAliveWithGrants(let tokens)), .grants(let statuses)):
-      didCheckGrants(tokens, statuses, into: &effects)
+    case (.command(.keepAliveWithGrants(let named)), .grants(let answers)):
+      (tokens, statuses) = (named, answers)
       fallthrough
     case (.command(.keepAlive), .done):
-      resendParked { $0.withheldUntil != nil }
       let sentAt = call.sentAt ?? now
-      state.renewAt = sentAt.advanced(by: state.ttl / 3)
+      // A withheld grant that this renewal didn't name needs another one.
+      let namesAll = withheldGrants.allSatisfy { tokens.contains($0.token) }
+      state.renewAt = namesAll ? sentAt.advanced(by: state.ttl / 3) : now
       state.validUntil = max(state.validUntil, Self.conservativeExpiry(state.ttl, from: sentAt))
     default:
       // The renewal was rejected or timed out. Retry soon without extending `validUntil`.
       state.renewAt = now.advanced(by: min(state.ttl / 20, .milliseconds(500)))
     }
     session = .open(state)
+    let isValid = now < lockLossDeadline(state)
+    for grant in withheldGrants where isValid && tokens.contains(grant.token) {
+      deliver(grant, now: now, into: &effects)
+    }
+    didCheckGrants(tokens, statuses, into: &effects)
   }
 
   /// Ends the current session if it is the one that `call` was sent in.
@@ -200,6 +200,7 @@ extension ClientMachine {
 
   mutating func endSession(now: Instant, into effects: inout ClientEffects) {
     guard case .open(let state) = session else { return }
+    for grant in withheldGrants { deliver(grant, now: now, into: &effects) }
     nextSequence = state.window.next
     session = .none
     dropAllGrants(.sessionEnded, into: &effects)

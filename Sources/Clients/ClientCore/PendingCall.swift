@@ -25,8 +25,10 @@ struct PendingCall: Sendable {
     /// Waiting for the retry delay to elapse.
     case awaitingRetry
     case sent(Int)
-    /// Executed by the cluster, and waiting in a lock's queue or for the session to be renewed.
+    /// Executed by the cluster and waiting in a lock's queue.
     case parked
+    /// Granted, and waiting for the session to be renewed.
+    case withheld
   }
 
   /// The size above which a request is large, which takes half a second at 1 Mbit/s.
@@ -53,10 +55,9 @@ struct PendingCall: Sendable {
   var retryAt = Instant(nanoseconds: 0)
   /// The time at which nodes started reporting that there is no leader.
   var noQuorumSince: Instant?
-  /// The index of the endpoint whose answer last parked this acquire.
+  /// The index of the endpoint that last reported this acquire as queued.
   var queuedEndpoint: Int?
-  /// The time until which this acquire's grant may wait for the session to be renewed.
-  var withheldUntil: Instant?
+  var withheldGrant: WithheldGrant?
 
   var pinnedEndpoint: Int? {
     switch kind {
@@ -152,6 +153,16 @@ struct PendingCall: Sendable {
     bound.encode(into: &output)
     query.encode(into: &output)
   }
+}
+
+/// A grant that arrived while the session was overdue for renewal.
+struct WithheldGrant: Sendable {
+  let call: CallID
+  let token: UInt64
+  /// The encoded reply to the acquire.
+  let reply: [UInt8]
+  /// The time at which the grant is delivered even without a renewal.
+  let deadline: Instant
 }
 
 extension Operation {

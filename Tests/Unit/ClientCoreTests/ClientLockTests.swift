@@ -149,66 +149,92 @@ import Testing
     #expect(harness.effects.notices == [.lockLost(token: 41, .unproven)])
   }
 
-  /// Lets time pass while the node answers every renewal with the same reply.
+  /// Lets time pass while the node answers every renewal, given the tokens that it names.
   private static func answerRenewals(
-    with reply: Reply,
     for duration: Duration,
     _ harness: inout ClientMachineHarness,
-    on link: LinkID
+    on link: LinkID,
+    with reply: ([UInt64]) -> Reply = { _ in .failure(Failure(.diskFull)) }
   ) throws {
     for _ in 0..<Int(duration / .milliseconds(100)) {
       harness.advanceTime(.milliseconds(100))
       for frame in try harness.takeFrames() where frame.kind == .request {
-        guard try Request(decodingAll: frame.body).command == .keepAlive else { continue }
-        harness.deliverReply(CallID(frame.correlation), reply, on: link)
+        let id = CallID(frame.correlation)
+        switch try Request(decodingAll: frame.body).command {
+        case .keepAlive: harness.deliverReply(id, reply([]), on: link)
+        case .keepAliveWithGrants(let tokens): harness.deliverReply(id, reply(tokens), on: link)
+        default: continue
+        }
       }
       harness.receive([], on: link)
     }
   }
 
-  /// What happens after a grant has reached a client whose session is overdue for renewal.
-  enum OverdueSession: CaseIterable { case isRenewed, expires, staysOverdue, isCancelled }
+  /// What happens after two grants have reached a client whose session is overdue for renewal.
+  enum OverdueSession: CaseIterable {
+    case isRenewed, expires, staysOverdue, isCancelled, isRevoked, missesRevocation, fillsWindow
+  }
 
   @Test(arguments: OverdueSession.allCases, [false, true])
   func grantWaitsForOverdueRenewal(outcome: OverdueSession, isEvent: Bool) throws {
     var (harness, link) = try Self.makeSession()
-    let rejection = Reply.failure(Failure(.diskFull))
-    try Self.answerRenewals(with: rejection, for: .seconds(9), &harness, on: link)
-    let acquire = Acquire([Acquire.Target([108])], wait: isEvent ? .max : 0)
-    let id = harness.call(.command(.acquire(acquire)), within: .seconds(60))
-    let granted = Reply.lock(.granted(token: 41))
-    if isEvent {
-      harness.deliverEvent(.lockResolved(SequenceNumber(2), granted), forSession: 9, on: link)
+    try Self.answerRenewals(for: .milliseconds(8500), &harness, on: link)
+    harness.advanceTime(.milliseconds(500))
+    // This renewal is in flight when the grants arrive, so it can't confirm them.
+    let renewal = try #require(try harness.takeFrames().last { $0.kind == .request })
+    let ids = [UInt8(108), 109].map { name in
+      let acquire = Acquire([Acquire.Target([name])], wait: isEvent ? .max : 0)
+      return harness.call(.command(.acquire(acquire)), within: .seconds(60))
     }
-    harness.deliverReply(id, isEvent ? .lock(.waiting(ahead: 1)) : granted, on: link)
-    #expect(harness.result(of: id) == nil && harness.effects.notices.isEmpty)
-    _ = try harness.takeFrames()
-    harness.sentRequests = []
+    for (index, id) in ids.enumerated() {
+      let granted = Reply.lock(.granted(token: 41 + UInt64(index)))
+      let event = Event.lockResolved(SequenceNumber(2 + UInt64(index)), granted)
+      if isEvent { harness.deliverEvent(event, forSession: 9, on: link) }
+      harness.deliverReply(id, isEvent ? .lock(.waiting(ahead: 1)) : granted, on: link)
+    }
+    let succeeds = outcome == .isRenewed || outcome == .missesRevocation
+    let reply: Reply = succeeds ? .done : .failure(Failure(.diskFull))
+    harness.deliverReply(CallID(renewal.correlation), reply, on: link)
+    #expect(ids.allSatisfy { harness.result(of: $0) == nil } && harness.effects.notices.isEmpty)
+    var losses: [ClientNotice] = []
     switch outcome {
-    case .isRenewed:
-      try Self.answerRenewals(with: .done, for: .milliseconds(500), &harness, on: link)
-      _ = try harness.takeFrames()
-      #expect(harness.sentRequests.contains { $0.correlation == id.rawValue })
-      harness.deliverReply(id, granted, on: link)
-      #expect(harness.machine.holds(41) && harness.effects.notices.isEmpty)
-      let check = try #require(try harness.takeFrames().last { $0.kind == .request })
-      #expect(try Request(decodingAll: check.body).command == .keepAliveWithGrants([41]))
+    case .isRenewed, .missesRevocation:
+      if outcome == .missesRevocation { losses = [.lockLost(token: 42, .forced)] }
+      try Self.answerRenewals(for: .milliseconds(500), &harness, on: link) { tokens in
+        .grants(tokens.map { $0 == 42 && outcome == .missesRevocation ? .notHeld : .held })
+      }
+      #expect(harness.machine.holds(41) && harness.machine.holds(42) == losses.isEmpty)
+    case .isRevoked:
+      harness.deliverEvent(.lockLost(token: 42, name: [109]), forSession: 9, on: link)
+      #expect(harness.result(of: ids[0]) == nil)
+      losses = [.lockLost(token: 42, .forced)]
     case .expires:
-      let expiry = Reply.failure(Failure(.sessionExpired))
-      try Self.answerRenewals(with: expiry, for: .milliseconds(500), &harness, on: link)
-      #expect(harness.failure(of: id)?.reason == .sessionEnded)
-      #expect(harness.failure(of: id)?.mayHaveExecuted == !isEvent)
+      try Self.answerRenewals(for: .milliseconds(500), &harness, on: link) { _ in
+        .failure(Failure(.sessionExpired))
+      }
+      losses = [41, 42].map { .lockLost(token: $0, .sessionEnded) } + [.sessionEnded(SessionID(9))]
     case .staysOverdue:
-      try Self.answerRenewals(with: rejection, for: Self.ttl, &harness, on: link)
-      #expect(harness.sentRequests.count { $0.correlation == id.rawValue } == 1)
-      harness.deliverReply(id, granted, on: link)
-      #expect(harness.effects.notices == [.lockLost(token: 41, .unproven)])
+      try Self.answerRenewals(for: Self.ttl - .milliseconds(100), &harness, on: link)
+      #expect(harness.result(of: ids[1]) == nil)
+      try Self.answerRenewals(for: .milliseconds(100), &harness, on: link)
+      losses = [41, 42].map { .lockLost(token: $0, .unproven) }
     case .isCancelled:
-      harness.machine.cancel(id, now: harness.now, into: &harness.effects)
+      harness.machine.cancel(ids[1], now: harness.now, into: &harness.effects)
       _ = try harness.takeFrames()
       let commands = try harness.sentRequests.map { try Request(decodingAll: $0.body).command }
-      #expect(commands.contains(.cancelAcquire(SequenceNumber(2))))
+      #expect(commands.contains(.cancelAcquire(SequenceNumber(3))))
+      #expect(harness.failure(of: ids[1])?.mayHaveExecuted == true)
+      return
+    case .fillsWindow:
+      for _ in 0..<harness.machine.settings.requestWindow {
+        let id = harness.call(Self.acquire(110), within: .seconds(60))
+        harness.deliverReply(id, .failure(Failure(.deadlock)), on: link)
+        try #require(try harness.takeFrames().contains { $0.correlation == id.rawValue })
+      }
+      return
     }
+    #expect(harness.result(of: ids[1]) == .replied(Reply.lock(.granted(token: 42)).encoded()))
+    #expect(harness.effects.notices == losses)
   }
 
   /// Regression test: one node was probed forever, and the other counted as idle while in use.
