@@ -163,10 +163,12 @@ extension ClientMachine {
     state.renewal = nil
     var reply: Reply?
     if case .replied(let body) = result { reply = try? Reply(decodingAll: body) }
-    var (tokens, statuses): ([UInt64], [GrantStatus]) = ([], [])
+    var tokens: [UInt64] = []
+    var statuses: [GrantStatus] = []
     switch (call.kind, reply) {
     case (.command(.keepAliveWithGrants(let named)), .grants(let answers)):
-      (tokens, statuses) = (named, answers)
+      tokens = named
+      statuses = answers
       fallthrough
     case (.command(.keepAlive), .done):
       let sentAt = call.sentAt ?? now
@@ -179,6 +181,7 @@ extension ClientMachine {
       state.renewAt = now.advanced(by: min(state.ttl / 20, .milliseconds(500)))
     }
     session = .open(state)
+    // The session is overdue again if the process was suspended before it read the reply.
     let isValid = now < lockLossDeadline(state)
     for grant in withheldGrants where isValid && tokens.contains(grant.token) {
       deliver(grant, now: now, into: &effects)

@@ -12,8 +12,14 @@ import Testing
   }
 
   /// Returns a harness with session 9 open, whose 10-second TTL counts from the start of the test.
-  private static func makeSession(endpoints: Int = 1) throws -> (ClientMachineHarness, LinkID) {
-    var harness = ClientMachineHarness(endpoints: endpoints) { $0.identity = .session(ttl: ttl) }
+  private static func makeSession(
+    endpoints: Int = 1,
+    _ configure: (inout ClientSettings) -> Void = { _ in }
+  ) throws -> (ClientMachineHarness, LinkID) {
+    var harness = ClientMachineHarness(endpoints: endpoints) {
+      $0.identity = .session(ttl: ttl)
+      configure(&$0)
+    }
     let id = harness.put()
     let link = try harness.accept()
     let openFrame = try #require(try harness.takeFrames().first)
@@ -170,18 +176,12 @@ import Testing
     }
   }
 
-  /// What happens after two grants have reached a client whose session is overdue for renewal.
-  enum OverdueSession: CaseIterable {
-    case isRenewed, expires, staysOverdue, isCancelled, isRevoked, missesRevocation, fillsWindow
-  }
-
-  @Test(arguments: OverdueSession.allCases, [false, true])
-  func grantWaitsForOverdueRenewal(outcome: OverdueSession, isEvent: Bool) throws {
-    var (harness, link) = try Self.makeSession()
-    try Self.answerRenewals(for: .milliseconds(8500), &harness, on: link)
-    harness.advanceTime(.milliseconds(500))
-    // This renewal is in flight when the grants arrive, so it can't confirm them.
-    let renewal = try #require(try harness.takeFrames().last { $0.kind == .request })
+  /// Starts two acquires, and grants them tokens 41 and 42 in replies or in events.
+  private static func grantTwoLocks(
+    isEvent: Bool,
+    _ harness: inout ClientMachineHarness,
+    on link: LinkID
+  ) -> [CallID] {
     let ids = [UInt8(108), 109].map { name in
       let acquire = Acquire([Acquire.Target([name])], wait: isEvent ? .max : 0)
       return harness.call(.command(.acquire(acquire)), within: .seconds(60))
@@ -192,6 +192,25 @@ import Testing
       if isEvent { harness.deliverEvent(event, forSession: 9, on: link) }
       harness.deliverReply(id, isEvent ? .lock(.waiting(ahead: 1)) : granted, on: link)
     }
+    return ids
+  }
+
+  /// What happens after two grants have reached a client whose session is overdue for renewal.
+  enum OverdueSession: CaseIterable {
+    case isRenewed, expires, staysOverdue, isCancelled, isRevoked, missesRevocation, fillsWindow
+  }
+
+  @Test(arguments: OverdueSession.allCases, [false, true])
+  func grantWaitsForOverdueRenewal(outcome: OverdueSession, isEvent: Bool) throws {
+    var (harness, link) = try Self.makeSession {
+      // The revoked grant then needs a renewal of its own.
+      if outcome == .missesRevocation { $0.grantsPerRenewal = 1 }
+    }
+    try Self.answerRenewals(for: .milliseconds(8500), &harness, on: link)
+    harness.advanceTime(.milliseconds(500))
+    // This renewal is in flight when the grants arrive, so it can't confirm them.
+    let renewal = try #require(try harness.takeFrames().last { $0.kind == .request })
+    let ids = Self.grantTwoLocks(isEvent: isEvent, &harness, on: link)
     let succeeds = outcome == .isRenewed || outcome == .missesRevocation
     let reply: Reply = succeeds ? .done : .failure(Failure(.diskFull))
     harness.deliverReply(CallID(renewal.correlation), reply, on: link)
