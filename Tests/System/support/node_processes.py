@@ -64,6 +64,12 @@ def spawn(command, stdin=subprocess.DEVNULL, env=ENVIRONMENT, **options):
     return subprocess.Popen(command, stdin=stdin, env=env, **options)
 
 
+def freeze(process):
+    """Stops a child process. Its threads keep running for a moment after the signal is sent."""
+    process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+
 class TLSFiles(NamedTuple):
     """The paths of a CA certificate, and of a certificate and key for both servers and clients."""
 
@@ -153,7 +159,7 @@ class Servers:
     @contextlib.contextmanager
     def freezing(self, index):
         process = self.processes[index]
-        process.send_signal(signal.SIGSTOP)
+        freeze(process)
         try:
             yield
         finally:

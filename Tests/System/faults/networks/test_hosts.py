@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 import roost
 
-from support.node_processes import BIN, STABLE_LEADER, RoostCluster, spawn, wait_until
+from support.node_processes import BIN, STABLE_LEADER, RoostCluster, freeze, spawn, wait_until
 from support.programs import run
 from support.virtual_network import CLIENT, DistantCluster
 
@@ -165,7 +165,7 @@ def test_keeps_working_after_name_server_fails():
         names.addresses = []
         for index in range(3):
             # The stall is long enough for the members to drop their connections too.
-            nodes.processes[index].send_signal(signal.SIGSTOP)
+            freeze(nodes.processes[index])
             time.sleep(12)
             client.put("k", "v")
             nodes.processes[index].send_signal(signal.SIGCONT)

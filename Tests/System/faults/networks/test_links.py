@@ -6,7 +6,6 @@ frozen leader must then be replaced. The links need /dev/net/tun.
 
 import itertools
 import shutil
-import signal
 import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +13,7 @@ from typing import NamedTuple
 
 import pytest
 
-from support.node_processes import wait_until
+from support.node_processes import freeze, wait_until
 from support.virtual_network import DistantCluster
 
 pytestmark = [
@@ -105,7 +104,7 @@ def test_commits_large_writes_without_election_and_fails_over(network):
 
         # A failover takes longer if it has to wait for a member to catch up.
         nodes.wait_until_ready()
-        nodes.processes[leader].send_signal(signal.SIGSTOP)
+        freeze(nodes.processes[leader])
         failover = timed(put, nodes, (leader + 1) % network.size, "after", 1)
         assert failover < 10, f"replacing a frozen leader took {failover:.1f} s"
     print(

@@ -2,12 +2,11 @@
 
 import contextlib
 import json
-import signal
 import socket
 
 import pytest
 
-from support.node_processes import REQUEST_ERRORS, wait_until
+from support.node_processes import REQUEST_ERRORS, freeze, wait_until
 
 from ..helpers import (
     ETCDCTL,
@@ -111,7 +110,7 @@ def stopping_slowly(nodes, index, events):
 
     with in_background([*ctl.command, "watch", "greeting", "--rev", 1], events) as watcher:
         wait_until(lambda: "hello" in events.read_text(), "the watch")
-        watcher.send_signal(signal.SIGSTOP)
+        freeze(watcher)
         nodes.processes[index].terminate()
         wait_until(is_stopping, "the node to begin stopping")
         yield access
