@@ -595,6 +595,9 @@ package struct Replica: Sendable {
     return entry
   }
 
+  /// Whether the entry after ``applied`` has been started but not finished.
+  package var isApplyingEntry: Bool { !applier.isBetweenEntries }
+
   /// The state hash at ``applied``, which ignores a partially applied entry.
   ///
   /// The value is `nil` while a snapshot is loading.

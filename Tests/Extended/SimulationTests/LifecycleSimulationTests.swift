@@ -1,5 +1,6 @@
 import RoostBase
 import RoostJournal
+import RoostRaft
 import RoostReplica
 import RoostStore
 import RoostWire
@@ -85,6 +86,10 @@ import Testing
     var plan = ShortSimulation.makePlan()
     plan.lifecycle.procedures = [.slowLinks, .slowLinks, .slowLinks]
     ShortSimulation.expect(.slowLinkWrite, in: plan)
+    // Regression test: frequent heartbeats filled the links by themselves.
+    var busyPlan = plan
+    busyPlan.settings.heartbeatInterval = .milliseconds(10)
+    ShortSimulation.expect(.slowLinkWrite, in: busyPlan)
     guard InjectedBug.canInject else { return }
     #expect(
       Self.violation(in: plan, injecting: .replica(.livenessWaitsForEntries)) == "unavailable"

@@ -58,6 +58,21 @@ import Testing
     #expect(report.passed, "\(report)")
   }
 
+  /// The checker didn't expect watch events from an entry that no node had finished applying.
+  @Test(.slow) func observesPartlyAppliedEntries() {
+    var plan = SimulationPlan(faultFreeSeed: 1, nodeCount: 1, duration: 1_200_000_000)
+    // A slow disk makes the entries large enough to take several turns.
+    plan.diskLatency.write = 10_000_000...20_000_000
+    plan.turnBudget = 2000
+    for index in plan.clients.indices {
+      plan.clients[index].watchCount = 2
+      plan.clients[index].concurrency = 8
+    }
+    let pauses = FaultAction.triggered(by: .entryPaused, .pause, times: 100, duration: 10_000_000)
+    plan.faults = [Fault(time: 700_000_000, action: pauses)]
+    ShortSimulation.expect(.entryPaused, in: plan.shortened())
+  }
+
   /// The payload of a membership entry used to be applied as a batch of client requests.
   @Test(.slow) func stateMachineIgnoresMembershipEntries() {
     let report = ShortSimulation.run(

@@ -84,6 +84,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case fragmentedFrame = "fragmented frame received"
   case corruptFrame = "corrupt frame rejected"
   case clientDied = "client crashed with calls in flight"
+  case entryPaused = "entry applied over several turns"
   case largeEntry = "entry exceeds the log write size limit"
   case busy = "request rejected by a busy node"
   case replyCacheFull = "request rejected by a full reply cache"

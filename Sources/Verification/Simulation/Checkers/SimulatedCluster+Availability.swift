@@ -83,7 +83,10 @@ extension SimulatedCluster {
     var leaderTerm: Term? { leader.flatMap { nodes[$0].process?.term } }
     let term = leaderTerm
     var conditions = NetworkConditions()
-    conditions.bandwidth = operatorRandom.draw(from: 5000...15_000)
+    // In each interval, a link also carries a heartbeat, and the traffic of the followers' probes.
+    let interval = plan.settings.heartbeatInterval.wholeNanoseconds
+    let idleBandwidth = 150 * SimulationPlan.second / interval
+    conditions.bandwidth = idleBandwidth + operatorRandom.draw(from: 3000...12_000)
     network.overrides.append(conditions)
     let key = Array((OperatorClient.keyPrefix + "slow").utf8)
     let put = Put(key: key, value: WorkloadPlan.value(now, padding: 17_000))

@@ -25,7 +25,16 @@ extension SimulatedCluster {
       checkLeader(node, process, term)
     }
     if leadership.role == .leader { checkCommitIndex(node, process, term) }
-    guard process.checkedIndex < applied else { return }
+    if process.checkedIndex < applied { checkState(of: node, process, through: applied) }
+    // Watches and replies can already show the first requests of a partly applied entry.
+    if process.withReplica({ $0.isApplyingEntry }) {
+      hit(.entryPaused, on: node)
+      checkEntry(at: applied.next, of: node, process)
+    }
+  }
+
+  private func checkState(of node: SimulatedNode, _ process: NodeProcess, through applied: LogIndex)
+  {
     if process.withReplica({ !$0.admitsRequests }) { hit(.appliedOnFullDisk) }
     checkEntries(of: node, process, through: applied)
     if node.divergence == nil, let hash = process.withReplica({ $0.appliedStateHash }),
@@ -43,20 +52,24 @@ extension SimulatedCluster {
   }
 
   private func checkEntries(of node: SimulatedNode, _ process: NodeProcess, through end: LogIndex) {
-    let term = process.withReplica { $0.consensus.term }
     while process.checkedIndex < end {
       process.checkedIndex = process.checkedIndex.next
-      let index = process.checkedIndex
-      guard let entry = process.withReplica({ $0.consensus.entry(at: index) }) else { continue }
-      let isNew = index > checker.commitIndex
-      if let problem = checker.didApply(entry, in: term, at: now) {
-        reportViolation(problem.kind, "node \(node.id): \(problem.text)")
-      }
-      guard isNew else { continue }
-      expirations.lastCommitTime = now
-      checkExpirations()
+      checkEntry(at: process.checkedIndex, of: node, process)
+    }
+  }
+
+  /// Compares a committed entry with the checker's log, or adds it if no node has applied it yet.
+  private func checkEntry(at index: LogIndex, of node: SimulatedNode, _ process: NodeProcess) {
+    guard let entry = process.withReplica({ $0.consensus.entry(at: index) }) else { return }
+    let isNew = index > checker.commitIndex
+    let term = process.withReplica { $0.consensus.term }
+    if let problem = checker.didApply(entry, in: term, at: now) {
+      reportViolation(problem.kind, "node \(node.id): \(problem.text)")
     }
     report.committedCount = checker.entries.count
+    guard isNew else { return }
+    expirations.lastCommitTime = now
+    checkExpirations()
   }
 
   /// Checks that the maintenance and the storage poll that aren't due would have nothing to do.
