@@ -59,6 +59,9 @@ struct Salvage {
     if log.isTailDamaged {
       report.append("the end of the log is damaged; lost any entries after \(log.lastIndex)")
     }
+    if let first = log.firstUncertainIndex {
+      report.append("the lost entries may have replaced entries \(first) through \(log.lastIndex)")
+    }
     if startsEmpty, log.lostRanges.first?.lowerBound == LogIndex(1) { isEpochUnknown = true }
     if log.isTailDamaged || !log.lostRanges.isEmpty {
       if !replayer.state.isAuthEnabled { isAuthUnknown = true }

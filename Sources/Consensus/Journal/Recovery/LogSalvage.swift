@@ -10,6 +10,8 @@ package struct LogSalvage {
   package private(set) var lostRanges: [ClosedRange<LogIndex>] = []
   /// Whether an unknown number of entries may be missing at the end of the log.
   package private(set) var isTailDamaged = false
+  /// The index of the first returned entry that a damaged tail may have replaced, if there is one.
+  package private(set) var firstUncertainIndex: LogIndex?
   /// The number of flipped bits that were corrected.
   package private(set) var correctedBitCount = 0
   /// The index of the last entry that was returned, or of the entry to start after.
@@ -21,6 +23,8 @@ package struct LogSalvage {
   private let identity: JournalIdentity
   /// The entries that a later record may still replace.
   private var uncommitted: [LogEntry] = []
+  /// The number of the first group that `uncommitted` doesn't reflect.
+  private var nextGroup: UInt64 = 0
   /// The end of the log according to the latest header that wasn't part of a torn write.
   private var knownEnd = LogIndex.zero
 
@@ -49,24 +53,25 @@ package struct LogSalvage {
       progress(file.name)
       guard read(file, skipping: settledCuts, apply) else { return }
     }
-    guard flush(through: LogIndex(.max), apply) else { return }
-    if knownEnd > lastIndex { lostRanges.append(LogIndex(lastIndex.rawValue + 1)...knownEnd) }
     let names = try Journal.mapDiskError { () throws(DiskError) in try disk.list() }
     let lastStarted = segments.last { $0.state != .unstarted }?.number ?? 0
     if lastStarted < names.compactMap(FileName.markedSegment).max() ?? 1 { isTailDamaged = true }
+    if isTailDamaged { firstUncertainIndex = uncommitted.first?.index }
+    guard flush(through: LogIndex(.max), apply) else { return }
+    if knownEnd > lastIndex { lostRanges.append(LogIndex(lastIndex.rawValue + 1)...knownEnd) }
   }
 
   /// Returns whether the entries that a cut discarded were never acknowledged or were replaced.
   private func isSettled(_ cut: SegmentHeader, in segments: [SegmentFile]) -> Bool {
-    let previousEnd = cut.summary.lastPositionBeforeCorruption.index
-    guard previousEnd > .zero else { return true }
+    let previousEnd = cut.summary.lastPositionBeforeCorruption
+    guard previousEnd > .start else { return true }
     return segments.contains { file in
       guard file.number >= cut.number, let image = try? file.read(from: disk, as: identity) else {
         return false
       }
       return image.writtenSectors(from: SegmentHeader.areaByteCount).contains { offset in
         guard case .valid(.trailer, _) = image.state(at: offset) else { return false }
-        return image.header(at: offset)?.summary.last.index ?? .zero >= previousEnd
+        return image.header(at: offset)?.summary.last ?? .start >= previousEnd
       }
     }
   }
@@ -85,7 +90,12 @@ package struct LogSalvage {
       isTailDamaged = true
       return true
     }
-    if let header = file.header, !isVoid(0) { recordEnd(header.summary) }
+    if let header = file.header, !isVoid(0) {
+      // The entries after a cut that isn't settled are still wanted.
+      if header.voidStart != nil, !cuts.contains(header) { nextGroup = header.firstGroup }
+      skipGroups(before: header.firstGroup, endingAt: header.summary.last)
+      recordEnd(header.summary)
+    }
     correctedBitCount += image.correctFlippedBits()
     var nextOffset = SegmentHeader.areaByteCount
     for offset in image.writtenSectors(from: nextOffset)
@@ -98,15 +108,33 @@ package struct LogSalvage {
       guard kind == .header, case .complete(_, let bytes, let end) = image.group(first, at: offset),
         let records = try? group.decode(bytes)
       else {
-        if isTailDamaged { recordEnd(group.summary) }
+        // A group that was once durable can't have been torn.
+        if group.durableThrough >= nextGroup { isTailDamaged = true }
+        guard isTailDamaged else { continue }
+        skipGroups(before: group.number + 1, endingAt: group.summary.last)
+        recordEnd(group.summary)
         continue
       }
+      skipGroups(before: first, endingAt: group.summary.last)
+      nextGroup = group.number + 1
       nextOffset = end
       isTailDamaged = false
       guard replay(records, group.summary, apply) else { return false }
     }
     if file.byteCount < file.header?.segmentByteCount ?? 0 { isTailDamaged = true }
     return true
+  }
+
+  /// Drops the entries that any unread groups before `group` may have replaced.
+  ///
+  /// `end` is the end of the log at some point after those groups. By the Log Matching property,
+  /// that log still had each earlier entry of the same term, and all entries before it.
+  private mutating func skipGroups(before group: UInt64, endingAt end: LogPosition) {
+    guard group != nextGroup else { return }
+    nextGroup = group
+    while let last = uncommitted.last, last.term != end.term || last.index > end.index {
+      uncommitted.removeLast()
+    }
   }
 
   private mutating func recordEnd(_ summary: DurableSummary) {
