@@ -47,7 +47,6 @@ extension LeaderState {
     transfer?.deadline = now
     // The model checker triggers leadership transfers and step-downs explicitly.
     localWrite = nil
-    blockingRead = nil
     preferred?.since = now
     for slot in progress.indices {
       progress[slot].transfer?.freezeTime(at: now)

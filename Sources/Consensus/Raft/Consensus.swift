@@ -62,10 +62,6 @@ package struct Consensus: Hashable, Sendable {
   var leaderState: LeaderState?
   /// The snapshot currently being received, if any.
   var incoming: IncomingSnapshot?
-  /// The number of times that a read has stalled since this node last led with no member lagging.
-  ///
-  /// Each stall doubles the time limit, so that a leader stays if every disk is that slow.
-  var readStallCount = 0
   /// The status that this node reports to the leader.
   package internal(set) var report = PeerReport()
 

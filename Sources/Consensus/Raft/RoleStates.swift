@@ -23,8 +23,6 @@ struct LeaderState: Hashable, Sendable {
   var transfer: LeadershipTransfer?
   /// The local write being monitored for stalls, or `nil` if all entries are durable.
   var localWrite: LocalWrite?
-  /// The local read being monitored for stalls, or `nil` if no commit is waiting for one.
-  var blockingRead: BlockingRead?
   /// The driver's value for heartbeats.
   var attachment: UInt64 = 0
   /// The higher-priority voter that could take over, and the time it became eligible.
@@ -89,32 +87,25 @@ struct PendingRead: Hashable, Sendable {
 struct LocalWrite: Hashable, Sendable {
   let last: LogIndex
   private(set) var startedAt: Instant
-  /// The time at which the entries were observed to be committed but not yet durable locally.
-  var committedAt: Instant?
+  /// The time at which the followers were observed to have overtaken the local disk.
+  var overtakenAt: Instant?
 
   /// Restarts the measurement after a process pause, during which the write may have completed.
   mutating func restart(_ now: Instant) { self = LocalWrite(last: last, startedAt: now) }
 
   /// Returns whether the local write is taking long enough to count as stalled.
   ///
-  /// The elapsed time must be at least `minDuration`, and at least five times what the quorum
-  /// needed to commit the same entries. The second condition avoids repeated leadership transfers
+  /// The elapsed time must be at least `minDuration`, and at least five times what the followers
+  /// needed to store the same entries. The second condition avoids repeated leadership transfers
   /// when all disks are slow or the nodes share a disk. It adds at most ten times `minDuration`,
-  /// because a slow link also delays the quorum.
+  /// because a slow link also delays the followers.
   func isStalled(_ now: Instant, for minDuration: Duration) -> Bool {
-    guard let committedAt else { return false }
-    let quorumLatency = committedAt.nanoseconds(since: startedAt)
+    guard let overtakenAt else { return false }
+    let followerLatency = overtakenAt.nanoseconds(since: startedAt)
     let minimum = minDuration.wholeNanoseconds
-    let limit = max(minimum, quorumLatency + min(4 * quorumLatency, 10 * minimum))
+    let limit = max(minimum, followerLatency + min(4 * followerLatency, 10 * minimum))
     return now.nanoseconds(since: startedAt) >= limit
   }
-}
-
-/// A read for a lagging follower that the next commit depends on.
-struct BlockingRead: Hashable, Sendable {
-  let commitIndex: LogIndex
-  /// The disk counts as stalled if no read completes by this time, not even an abandoned one.
-  let deadline: Instant
 }
 
 struct LeadershipTransfer: Hashable, Sendable {

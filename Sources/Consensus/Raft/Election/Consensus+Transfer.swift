@@ -100,11 +100,10 @@ extension Consensus {
   /// Otherwise, the cluster would block once the leader's memory fills with unwritten entries, or
   /// as soon as the quorum needs a follower that is catching up from the leader's disk.
   mutating func checkLocalDisk(now: Instant, into effects: inout Effects) {
-    if let write = leaderState?.localWrite, write.committedAt == nil, write.last <= commitIndex {
-      leaderState?.localWrite?.committedAt = now
+    if let write = leaderState?.localWrite, write.overtakenAt == nil, isOvertaken(write, now) {
+      leaderState?.localWrite?.overtakenAt = now
     }
     guard isDiskStalled(now), leaderState?.transfer == nil else { return }
-    if isReadStalled(now) { readStallCount += 1 }
     do throws(LeadershipTransferError) {
       try transferLeadership(now: now, into: &effects)
     } catch {
@@ -118,44 +117,23 @@ extension Consensus {
   private func isDiskStalled(_ now: Instant, for minDuration: Duration? = nil) -> Bool {
     let minDuration = minDuration ?? settings.minElectionTimeout
     return leaderState?.localWrite?.isStalled(now, for: minDuration) == true
-      || isReadStalled(now)
   }
 
-  private func isReadStalled(_ now: Instant) -> Bool {
-    guard let read = leaderState?.blockingRead else { return false }
-    return now >= read.deadline
-  }
-
-  /// Starts or stops timing a read that keeps the followers from committing.
-  mutating func updateBlockingRead(now: Instant) {
-    guard isQuorumCatchingUp(now) else {
-      leaderState?.blockingRead = nil
-      if isEstablished, !isAnyMemberCatchingUp(now) { readStallCount = 0 }
-      return
+  /// Returns whether the followers have committed a write, or are kept from it only by this disk.
+  ///
+  /// A follower that is waiting for entries or a snapshot from the local disk can't catch up while
+  /// that is stalled, so it counts toward the quorum. One that is still busy with earlier data
+  /// doesn't, because a new leader would only restart its transfer. Another voter must have stored
+  /// the write, which shows that its disk is faster.
+  private func isOvertaken(_ write: LocalWrite, _ now: Instant) -> Bool {
+    guard write.last > commitIndex else { return true }
+    let followers = leaderState?.progress.filter {
+      $0.id != id && membership.isVoter($0.id) && isAlive($0.id, now)
     }
-    // Keep the deadline until something commits, even if a retry has abandoned the read.
-    guard leaderState?.blockingRead?.commitIndex != commitIndex else { return }
-    let isReading = leaderState?.progress.contains { $0.hasPendingRead } == true
-    let deadline = now.advanced(by: settings.minElectionTimeout * (2 << readStallCount))
-    leaderState?.blockingRead =
-      isReading ? BlockingRead(commitIndex: commitIndex, deadline: deadline) : nil
-  }
-
-  /// Returns whether a live member needs entries or a snapshot from the local disk.
-  private func isAnyMemberCatchingUp(_ now: Instant) -> Bool {
-    leaderState?.progress.contains { $0.match < log.base.index && isAlive($0.id, now) } == true
-  }
-
-  /// Returns whether the followers could commit, if those that need the local disk were up to date.
-  private func isQuorumCatchingUp(_ now: Instant) -> Bool {
-    guard let leaderState else { return false }
-    let nextCommitIndex = max(commitIndex.next, leaderState.noOpIndex)
+    guard let followers, followers.contains(where: { $0.match >= write.last }) else { return false }
     return membership.hasQuorum { voter in
-      guard voter != id, isAlive(voter, now), let slot = leaderState.slot(of: voter) else {
-        return false
-      }
-      let match = leaderState.progress[slot].match
-      return match >= nextCommitIndex || match < log.base.index
+      guard let follower = followers.first(where: { $0.id == voter }) else { return false }
+      return follower.match >= write.last || follower.match < log.base.index && follower.isDrained
     }
   }
 

@@ -284,7 +284,6 @@ extension Consensus {
     into effects: inout Effects
   ) {
     defer { endInput(now: now, into: &effects) }
-    leaderState?.blockingRead = nil
     guard let slot = leaderState?.slot(of: read.follower),
       let progress = leaderState?.progress[slot],
       progress.pendingReadIndex == read.first
@@ -312,13 +311,11 @@ extension Consensus {
       if now >= deadline.advanced(by: settings.minElectionTimeout) {
         // The process was paused, so the I/O may have completed without being reported yet.
         leaderState?.localWrite?.restart(now)
-        leaderState?.blockingRead = nil
       }
       guard isQuorumActive(now) else { return becomeFollower(in: term, now: now, into: &effects) }
       // Only reset the deadline here, so that rounds started by reads don't delay the tasks below.
       leaderState?.heartbeatDeadline = now.advanced(by: settings.heartbeatInterval)
       beginRound(now: now, into: &effects)
-      updateBlockingRead(now: now)
       tickSnapshots(now: now, into: &effects)
       checkCatchUp(now: now, into: &effects)
       checkLocalDisk(now: now, into: &effects)

@@ -86,8 +86,10 @@ struct Progress: Hashable, Sendable {
     clearInFlight()
   }
 
-  /// Whether the leader is reading entries or a snapshot chunk for this member.
-  var hasPendingRead: Bool { pendingReadIndex != nil || transfer?.pendingReadOffset != nil }
+  /// Whether the member has taken everything that was sent to it, and is ready for more.
+  var isDrained: Bool {
+    mode == .snapshot ? transfer?.isDrained == true : inFlight.isEmpty && !report.isBacklogged
+  }
 
   /// Whether flow control allows another append in `replicate` mode.
   func canPipeline(within settings: RaftConfiguration) -> Bool {

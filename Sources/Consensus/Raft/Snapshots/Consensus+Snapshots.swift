@@ -200,7 +200,6 @@ extension Consensus {
     now: Instant,
     into effects: inout Effects
   ) {
-    leaderState?.blockingRead = nil
     guard let slot = leaderState?.slot(of: read.follower),
       let transfer = leaderState?.progress[slot].transfer,
       transfer.snapshot == read.snapshot, transfer.pendingReadOffset == read.offset

@@ -32,6 +32,9 @@ struct SnapshotTransfer: Hashable, Sendable {
     return window.canSendChunk(Int(clamping: nextOffset - acknowledgedOffset))
   }
 
+  /// Whether the follower has acknowledged every chunk so far, and needs more.
+  var isDrained: Bool { acknowledgedOffset == nextOffset && nextOffset < snapshot.byteCount }
+
   mutating func didSend(_ byteCount: Int, now: Instant) {
     nextOffset += UInt64(byteCount)
     window.didSend(through: nextOffset, now: now)
