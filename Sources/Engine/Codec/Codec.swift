@@ -29,7 +29,9 @@ package struct NodeInfo: Equatable, Sendable {
   package var service = ServiceState.serving
   /// The nanoseconds since the node was last both current and able to serve.
   package var lagNanoseconds: UInt64 = 0
-  /// Whether the node has begun a graceful shutdown.
+  /// Whether the node is sending its clients elsewhere, because it is about to exit.
+  ///
+  /// The driver then closes its listener, so that load balancers try another node.
   package var isStopping = false
   /// The leader's ID, or zero if this node doesn't know of one.
   package var leader = NodeID.zero

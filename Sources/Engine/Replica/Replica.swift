@@ -657,14 +657,7 @@ package struct Replica: Sendable {
   }
 
   /// Starts a leadership transfer, returning `false` if this leader has no eligible target.
-  ///
-  /// If the local disk is full, the target must have more space unless this node is shutting down.
   package mutating func transferLeadership(now: Instant) -> Bool {
-    if consensus.isLeader, !admitsRequests, !admission.isStopping,
-      !consensus.hasBetterLeader(now)
-    {
-      return false
-    }
     do throws(LeadershipTransferError) {
       try consensus.transferLeadership(now: now, into: &raftEffects)
       return true

@@ -1,6 +1,5 @@
 import RoostBase
 import RoostCodec
-import RoostRaft
 import RoostReplica
 import RoostWire
 
@@ -11,8 +10,6 @@ extension Server {
     context.node.service = replica.updateServiceState(now: now)
     context.node.lagNanoseconds = replica.lagNanoseconds(now: now)
     readiness = replica.readiness
-    // A stopping leader keeps listening, because Sentinel clients connect to no other node.
-    refusesConnections = context.node.isStopping && !replica.consensus.isLeader
     switch context.node.service {
     case .unavailable(.replicaTooStale, _, _) where !hasLoggedStall:
       hasLoggedStall = true

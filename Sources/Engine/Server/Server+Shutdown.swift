@@ -5,14 +5,16 @@ import RoostReplica
 
 /// The current phase of a graceful shutdown and its deadline.
 enum ShutdownPhase: Sendable {
+  /// Serving as usual until another member leads and the interrupted writes have been retried.
+  case handingOver(until: Instant)
   /// Telling clients to send new requests to another node.
   case notifying(ConnectionScan)
   /// Serving the requests that clients sent before they were told.
   case awaitingClients(ConnectionScan, until: Instant)
   /// Finishing in-flight requests while rejecting new ones.
   case draining(until: Instant)
-  /// Waiting for another member to take over as leader.
-  case transferringLeadership(until: Instant)
+  /// Waiting for another member to take over, if this node still leads or has been elected again.
+  case handingOverAgain(until: Instant)
   /// Waiting for damaged files to be repaired from memory, which is lost when the process exits.
   case repairingFiles(since: Instant)
   /// Sending the remaining replies to the clients that the scan hasn't passed.
@@ -21,6 +23,9 @@ enum ShutdownPhase: Sendable {
 }
 
 /// Graceful shutdown.
+///
+/// A node hands over leadership before it closes its listener, because Sentinel clients connect
+/// only to the leader. For the same reason, it waits for clients only while it isn't the leader.
 extension Server {
   /// The time for which a shutdown waits for clients, which is how often an idle grpcio reads.
   private static let acknowledgmentTimeout = Duration.seconds(5)
@@ -32,9 +37,18 @@ extension Server {
   private static let repairSaveTimeout = Duration.seconds(22)
 
   package mutating func beginShutdown() {
-    context.node.isStopping = true
+    guard shutdownPhase == nil else { return }
     timers.scheduleHousekeeping(at: now)
-    notifyClients(continuing: ConnectionScan())
+    shutdownPhase = .handingOver(until: beginHandover())
+  }
+
+  /// Starts a leadership transfer if this node leads, and returns how long to wait for it.
+  ///
+  /// The cluster would otherwise have to wait for an election timeout.
+  private mutating func beginHandover() -> Instant {
+    let isTransferring =
+      replica.consensus.isLeader && peers.hasOpenLink && replica.transferLeadership(now: now)
+    return isTransferring ? now.advanced(by: settings.shutdownGracePeriod) : now
   }
 
   private mutating func notifyClients(continuing scan: ConnectionScan) {
@@ -54,7 +68,7 @@ extension Server {
     var next = scan
     let ids = next.next(scheduler.visitLimit, in: connections)
     let isWaiting = ids.contains { connections[$0].codec.isAwaitingShutdownAcknowledgment }
-    guard !isWaiting && next.isFinished || now >= deadline else {
+    guard !isWaiting && next.isFinished || now >= deadline || replica.consensus.isLeader else {
       shutdownPhase = .awaitingClients(isWaiting ? scan : next, until: deadline)
       return
     }
@@ -68,19 +82,21 @@ extension Server {
   /// Moves to the next shutdown phase if the current one has finished or timed out.
   mutating func advanceShutdown() {
     timers.scheduleHousekeeping(noLaterThan: now.advanced(by: .milliseconds(2)))
+    if case .handingOver(let deadline) = shutdownPhase {
+      let hasSuccessor = replica.leader != .zero && !replica.consensus.isLeader
+      guard hasSuccessor && !retries.hasScheduledRetries || now >= deadline else { return }
+      context.node.isStopping = true
+      shutdownPhase = .notifying(ConnectionScan())
+    }
     if case .notifying(let scan) = shutdownPhase { notifyClients(continuing: scan) }
     if case .awaitingClients(let scan, let deadline) = shutdownPhase {
       awaitClients(continuing: scan, until: deadline)
     }
     if case .draining(let deadline) = shutdownPhase {
-      guard replica.isIdle || now >= deadline else { return }
-      // Transfer leadership so that the cluster doesn't have to wait for an election timeout.
-      let isTransferring = peers.hasOpenLink && replica.transferLeadership(now: now)
-      shutdownPhase = .transferringLeadership(
-        until: isTransferring ? now.advanced(by: settings.shutdownGracePeriod) : now
-      )
+      guard replica.isIdle && !retries.hasScheduledRetries || now >= deadline else { return }
+      shutdownPhase = .handingOverAgain(until: beginHandover())
     }
-    if case .transferringLeadership(let deadline) = shutdownPhase {
+    if case .handingOverAgain(let deadline) = shutdownPhase {
       guard !replica.consensus.isLeader || now >= deadline else { return }
       shutdownPhase = .repairingFiles(since: now)
     }

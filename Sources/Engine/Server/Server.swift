@@ -8,7 +8,7 @@
 
 package import RoostBase
 package import RoostWire
-import RoostCodec
+package import RoostCodec
 import RoostRaft
 package import RoostReplica
 import RoostStore
@@ -55,7 +55,7 @@ package struct Server: Sendable {
   var peerPolicy: PeerPolicy
 
   // The current turn.
-  var context: CodecContext
+  package internal(set) var context: CodecContext
   var scratchOutput = CodecOutput()
   /// The size of the connection's outbox before the current codec call.
   var outputBeforeCodecCall = 0
@@ -90,8 +90,6 @@ package struct Server: Sendable {
   var hasLoggedStall = false
   /// The replica's readiness, which is stored because the driver would copy the server for a call.
   package internal(set) var readiness = ReadinessCode.noLeader
-  /// Whether the driver must close its listener, so that load balancers try another node.
-  package internal(set) var refusesConnections = false
   var shutdownPhase: ShutdownPhase?
   /// Whether the driver has been told to exit, which the replica may request repeatedly.
   private var isExiting = false

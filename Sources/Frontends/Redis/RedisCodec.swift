@@ -292,7 +292,11 @@ package struct RedisCodec: ConnectionCodec {
       context.gate.rejectedCredentials.append(Credential(token: ""))
     }
     for case (.failure(let error), _) in outcome.replies
-    where Self.endsConnection(error, in: context.node.service) { isClosing = true }
+    where Self.endsConnection(error, in: context.node.service) {
+      isClosing = true
+      // A stopping Redis only closes the connection, after which a client may resend its commands.
+      if error.code == .shuttingDown { return }
+    }
     // Sentinel clients try the next node after a lost connection, but not after a failed login.
     if isClosing, pendingCommands.first?.isPublic == true { return }
     let count = outcome.replies.count

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostCodec
 import RoostDisk
 import RoostPlatform
 import RoostRaft
@@ -54,10 +55,8 @@ final class NodeDriver {
 
   private let configuration: NodeConfiguration
   private let loop: EventLoop
-  /// The socket for clients and peers, or `nil` while the node refuses connections.
+  /// The socket for clients and peers, or `nil` once the node is stopping.
   private var listener: Socket?
-  /// The last value of the server's flag that the driver has acted on.
-  private var refusesConnections = false
   /// The listener's bound address, including the assigned port if port 0 was requested.
   let address: SocketAddress
   private let disk: FileDisk
@@ -210,7 +209,7 @@ final class NodeDriver {
     if backupReceiver != nil { pollBackupReceiver() }
     if faults != nil { applyFaults(now: start) }
     for event in ready { handleReadiness(event) }
-    if server.refusesConnections != refusesConnections { updateListener() }
+    if server.context.node.isStopping { listener = nil }
     if ready.contains(where: { $0.token == Token.listener }) { acceptConnections() }
     if !lookups.isEmpty { connectResolvedPeers() }
     pollInProcessClients()
@@ -482,20 +481,6 @@ final class NodeDriver {
       }
     } catch {
       server.didFailToAccept(because: "\(error)")
-    }
-  }
-
-  /// Closes the listener of a stopping follower, or reopens it if that node has become the leader.
-  private func updateListener() {
-    refusesConnections = server.refusesConnections
-    listener = nil
-    guard !refusesConnections else { return }
-    do throws(SystemError) {
-      let listener = try Socket.listening(at: address)
-      try loop.register(listener.descriptor.rawValue, token: Token.listener)
-      self.listener = consume listener
-    } catch {
-      configuration.log?(.warning, "leading without accepting connections: \(error)")
     }
   }
 

@@ -83,7 +83,11 @@ import Testing
     func visitedCount() -> Int {
       crowd.count { node.driver.closed.contains($0) || !node.driver.node[$0].received.isEmpty }
     }
-    if purpose == "shutdown" { node.driver.server.beginShutdown() }
+    if purpose == "shutdown" {
+      node.driver.server.beginShutdown()
+      // The notifications that this turn queues are sent in the next one.
+      node.driver.turn()
+    }
     node.driver.turn(after: .seconds(purpose == "shutdown" ? 0 : 6))
     #expect((1...32).contains(visitedCount()))
     for _ in 0..<8 { node.driver.turn() }

@@ -78,28 +78,34 @@ import Testing
 
   @Test(arguments: [true, false])
   func shutdownServesCallsInFlightUntilPingIsAcknowledged(acknowledges: Bool) throws {
-    var node = try SingleNode()
-    let methods = [.put] + EtcdMethod.allCases.filter(\.isServerStreaming)
-    let ids = try methods.map { _ in try connect(to: &node) }
-    node.driver.server.beginShutdown()
-    node.wait(seconds: 3)
-    let newcomer = try connect(to: &node)
-    #expect(node.driver.closed == [newcomer] && node.takeText(on: newcomer) == "")
-    let check = try node.open(sending: "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
-    node.settle()
-    #expect(node.takeText(on: check).hasPrefix("HTTP/1.1 503"))
-    for (id, method) in zip(ids, methods) {
-      #expect(!node.driver.server.isStopped)
-      #expect(node.driver.takeSent(on: id).suffix(17) == Self.ping())
-      let message = GRPCFrames.message(GRPCFrames.field(1, "k"))
-      node.driver.receive(GRPCFrames.calls(method, message), on: id)
-      if acknowledges { node.driver.receive(Self.ping(flags: 1), on: id) }
-      node.settle()
-      #expect(node.takeText(on: id).contains("status\u{2}14") == method.isServerStreaming)
+    let network = try ServerNetwork(configure: { $0.frontends = [.etcd] })
+    try network.createCluster()
+    let node = network[2]
+    func connect() throws -> ConnectionID {
+      let accepted = node.server.didAccept(from: .loopback)
+      let id = try #require(accepted)
+      network.write(GRPCFrames.preface(window: 65_535), to: 2, over: id)
+      try network.run(for: .milliseconds(50))
+      return id
     }
-    #expect(node.driver.server.status()[.keys] == 1)
-    node.driver.turn(after: .milliseconds(acknowledges ? 5 : 2000))
-    #expect(node.driver.server.isStopped)
+    let methods = [.put] + EtcdMethod.allCases.filter(\.isServerStreaming)
+    let ids = try methods.map { _ in try connect() }
+    node.server.beginShutdown()
+    try network.run(for: .seconds(3))
+    let newcomer = try connect()
+    #expect(!node.server.hasConnection(newcomer) && node.output[newcomer] == nil)
+    for (id, method) in zip(ids, methods) {
+      #expect(!node.server.isStopped)
+      #expect(node.output[id, default: []].suffix(17) == Self.ping())
+      let calls = GRPCFrames.calls(method, GRPCFrames.message(GRPCFrames.field(1, "k")))
+      network.write(calls + (acknowledges ? Self.ping(flags: 1) : []), to: 2, over: id)
+      try network.run(for: .milliseconds(150))
+      let text = String(decoding: node.output[id, default: []], as: UTF8.self)
+      #expect(text.contains("status\u{2}14") == method.isServerStreaming)
+    }
+    #expect(network[1].state.status.keys == 1)
+    if !acknowledges { try network.run(for: .seconds(2)) }
+    #expect(node.server.isStopped)
   }
 
   @Test func stoppingNodeRefusesOnlyCallsThatHadNoEffect() throws {

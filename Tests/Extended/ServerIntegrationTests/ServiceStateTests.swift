@@ -181,6 +181,63 @@ import Testing
     }
   }
 
+  /// Regression test: a leader kept listening, but closed new gRPC connections while it waited.
+  @Test func stoppingNodeWaitsForClientsOnlyWhileAnotherMemberLeads() throws {
+    // This client never acknowledges the shutdown.
+    _ = try connect("gRPC handshake", to: 1)
+    try network.run(for: .milliseconds(100))
+    network.frozen = [2, 3]
+    network[1].server.beginShutdown()
+    let newcomer = try connect("gRPC handshake", to: 1)
+    try network.run(for: .milliseconds(50))
+    #expect(try outcome(of: "gRPC handshake", newcomer, on: 1) == "ok")
+    network.frozen = []
+    try network.run(for: .seconds(1))
+    let successor = network[1].server.replica.leader.rawValue
+    try #require(successor > 1 && !network[1].server.isStopped)
+    // The node is elected again, because it is the only eligible target.
+    network.frozen = [5 - successor]
+    try network.run(for: .seconds(1))
+    _ = network[successor].server.replica.transferLeadership(now: network[successor].server.now)
+    try network.run(for: .seconds(1))
+    #expect(network[1].server.isStopped)
+  }
+
+  /// Regression test: the node exited before it had retried the writes that its handover failed.
+  // Invariants: H7.
+  @Test func stoppingLeaderAnswersWritesThatItsSuccessorCommits() throws {
+    let names = ["gateway write", "HTTP write", "Redis write"]
+    for name in names { _ = try connect(name, to: 1) }
+    try network.run(for: .seconds(1))
+    // Only the successor can store the writes, so they commit after the handover.
+    network.hungDisks = [1, 3]
+    network.turnInterval = .milliseconds(2)
+    let ids = try names.map { try connect($0, to: 1) }
+    try network.run(for: .milliseconds(75))
+    network[1].server.beginShutdown()
+    for _ in 0..<100 where network[1].consensus.isLeader { try network.run(for: .milliseconds(2)) }
+    network.hungDisks = []
+    for _ in 0..<100 where !network[1].server.isStopped { try network.run(for: .milliseconds(2)) }
+    #expect(network[1].server.isStopped)
+    for (name, id) in zip(names, ids) { #expect(try outcome(of: name, id, on: 1) == "ok") }
+  }
+
+  /// A client resends its commands after a lost connection, but not after an error.
+  @Test func stoppingNodeClosesRedisConnectionsWithoutReply() throws {
+    // A write that can't commit keeps the node from exiting at once.
+    network.hungDisks = [1, 2, 3]
+    _ = try connect("native write", to: 2)
+    try network.run(for: .milliseconds(100))
+    network[2].server.beginShutdown()
+    try network.run(for: .milliseconds(100))
+    for name in ["Redis read", "Redis write", "Redis pop"] {
+      let id = try connect(name, to: 2)
+      try network.run(for: .milliseconds(100))
+      #expect(try outcome(of: name, id, on: 2) == "closed" && network[2].output[id] == nil)
+    }
+    #expect(!network[2].server.isStopped)
+  }
+
   @Test func everyMemberReportsIdentityAsEtcdClusterID() throws {
     let identity = network[1].consensus.membership.identity
     for node in UInt64(1)...3 {

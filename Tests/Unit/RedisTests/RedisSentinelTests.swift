@@ -102,7 +102,8 @@ import Testing
     driver.context.node.service = hasLeader ? .serving : .leaderless(since: driver.context.now)
     driver.parse(Array("SET a 1\r\n".utf8))
     driver.reply(.failure(Failure(code)), to: try #require(driver.output.requests.first))
-    #expect(driver.readText().hasPrefix("-") && driver.output.shouldClose == closes)
+    #expect(driver.readText().prefix(1) == (code == .shuttingDown ? "" : "-"))
+    #expect(driver.output.shouldClose == closes)
   }
 
   @Test mutating func loginWithoutQuorumClosesConnectionWithoutReply() {

@@ -78,7 +78,10 @@ extension Replica {
       // These requests are already in the log, so they may still commit later.
       fail(proposals.takeWaiters(), with: Failure(.timedOut))
     }
-    if clusterDisk.isTransferDue(at: disk.level, now: now), transferLeadership(now: now) {
+    // If the local disk is full, the target must have more space.
+    if clusterDisk.isTransferDue(at: disk.level, now: now),
+      admitsRequests || consensus.hasBetterLeader(now), transferLeadership(now: now)
+    {
       clusterDisk.didStartTransfer(now: now)
     }
     guard consensus.isEstablished, let revision = clusterDisk.review(at: state.revision, now: now),

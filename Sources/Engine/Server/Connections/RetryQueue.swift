@@ -34,6 +34,8 @@ struct RetryQueue: Sendable {
   /// The number of retries at the front of the queue that are due regardless of their deadlines.
   private var dueCount = 0
 
+  var hasScheduledRetries: Bool { !scheduledRetries.isEmpty }
+
   var nextDeadline: Instant {
     dueCount > 0 ? Instant(nanoseconds: 0) : scheduledRetries.first?.deadline ?? .distantFuture
   }

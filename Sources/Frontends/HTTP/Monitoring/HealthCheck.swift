@@ -114,8 +114,6 @@ struct HealthCheck: HTTPExchange {
       self.status = status
     } else {
       do throws(HTTPError) {
-        // A stopping node serves its clients for a while, but takes no new gRPC connections.
-        if turn.context.node.isStopping { throw HTTPError(Failure(.shuttingDown)) }
         _ = try Reply(reply)
         let elapsed = HumanFormat.time(turn.context.now.nanoseconds(since: requestedAt))
         readResult = CheckResult(name: "read", reason: "completed in \(elapsed)")

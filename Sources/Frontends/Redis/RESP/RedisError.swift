@@ -87,11 +87,10 @@ struct RedisError: Error, Hashable, Sendable {
       case .numberOverflow: .overflow
       case .leadershipLost, .timedOut, .oneShotExpired, .alreadyAcknowledged, .sessionExpired:
         .unknownOutcome
-      case .notMember, .diverged, .replicaTooStale:
+      case .notMember, .diverged, .replicaTooStale, .shuttingDown:
         RedisError("CLUSTERDOWN \(failure.code.message)")
       case .notLeader, .noQuorum, .halted:
         RedisError("CLUSTERDOWN cannot reach a quorum of nodes: no changes were made")
-      case .shuttingDown: RedisError("CLUSTERDOWN node is shutting down: connect to another node")
       case .tooLarge, .replyTooLarge: .tooLarge
       case .tooManyOperations: .tooManyKeys
       case .diskFull, .storageQuotaExceeded, .outOfMemory:

@@ -121,19 +121,22 @@ def stopping_slowly(nodes, index, events):
 
 @pytest.mark.timed
 @pytest.mark.setups("plain", "production")
-def test_stopping_follower_refuses_connections(nodes, tmp_path):
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_stopping_node_refuses_connections(nodes, tmp_path, role):
     """A load balancer tries another node only if the connection is refused."""
-    with stopping_slowly(nodes, nodes.follower(), tmp_path / "events") as access:
+    index = nodes.leader() if role == "leader" else nodes.follower()
+    with stopping_slowly(nodes, index, tmp_path / "events") as access:
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection(access.address).close()
 
 
 @pytest.mark.timed
-@pytest.mark.parametrize("first_role", ["leader", "follower"])
-def test_stopping_leader_serves_new_redis_clients(nodes, tmp_path, first_role):
-    """Sentinel still sends them there."""
-    index = nodes.leader() if first_role == "leader" else nodes.follower()
-    with stopping_slowly(nodes, index, tmp_path / "events") as access:
-        if first_role == "follower":
-            nodes.kvctl("member", "lead", str(index + 1))
-        assert access.redis().call("SET", "deploy", "me") == b"OK"
+@pytest.mark.setups("plain", "production")
+def test_stopping_leader_serves_new_redis_clients(nodes, tmp_path):
+    """By the time that it refuses them, Sentinel must name its successor."""
+    leader = nodes.leader()
+    with stopping_slowly(nodes, leader, tmp_path / "events"):
+        others = [nodes.direct_access(index) for index in range(3) if index != leader]
+        _, port = others[0].redis().call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "roost")
+        (master,) = [access for access in others if access.address[1] == int(port)]
+        assert master.redis().call("SET", "deploy", "me") == b"OK"
