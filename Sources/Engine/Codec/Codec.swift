@@ -67,8 +67,6 @@ package struct CodecContext: Sendable {
   package var clientHost: String?
   /// The first keys under ``Frontend/mirroredPrefix`` in this node's state, without their values.
   package var mirroredKeys: [KeyValue] = []
-  /// The latest leases whose revocation this node has applied, with the resulting revisions.
-  package var recentRevocations: [(lease: UInt64, revision: Revision)] = []
   package var shared = SharedCodecState()
   package var callStatistics = CallStatistics()
   package var gate = AuthenticationGate()

@@ -240,7 +240,6 @@ extension Server {
     swap(&bytes, &effects.replyBytes)
     // The replies can reflect entries that were applied after the turn began.
     context.node.revision = replica.state.revision
-    context.recentRevocations = replica.state.recentRevocations
     for reply in replies {
       let content = bytes.span.extracting(reply.range)
       switch ConnectionID(token: reply.ticket.connection) {

@@ -63,11 +63,6 @@ package struct ReplicatedState: Sendable {
   ///
   /// This only determines where an entry pauses, so it isn't replicated.
   var commandWork = WorkBudget.unlimited
-  /// The latest revoked leases, oldest first, each with the revision right after its revocation.
-  ///
-  /// etcd's response has that revision, but the command's reply doesn't. No command or query reads
-  /// this, so it isn't replicated.
-  package internal(set) var recentRevocations: [(lease: UInt64, revision: Revision)] = []
   /// The maximum number of keys that one step scans, deletes, commits, or rolls back.
   package var keysPerStep = 256
   private let addressOnlyMarker = AddressOnlyMarker()

@@ -2,7 +2,7 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// An RPC for a write whose native reply has no revision: a grant, a revocation, or a compaction.
+/// An RPC for a grant, a revocation, or a compaction.
 ///
 /// An etcd member applies a write before it responds, so its header and its later local reads
 /// reflect the write. For the same effect, a follower makes a linearizable read before it responds.
@@ -12,7 +12,8 @@ struct AppliedWriteCall: EtcdCall {
   private let makeCommand: @Sendable (ProtobufFields) throws(EtcdError) -> Command
   /// The term in which this node submitted the write, or `nil` if it wasn't the leader.
   private var leaderTerm: Term?
-  private var revokedLease: UInt64?
+  /// The revision of a revocation, or `nil` for the other writes, whose replies have none.
+  private var revision: Revision?
   private var grant: (lease: UInt64, ttl: UInt64)?
 
   init(makeCommand: @escaping @Sendable (ProtobufFields) throws(EtcdError) -> Command) {
@@ -21,7 +22,6 @@ struct AppliedWriteCall: EtcdCall {
 
   mutating func handle(message: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
     let command = try makeCommand(ProtobufFields(message))
-    if case .revokeLease(let id) = command { revokedLease = id }
     if turn.context.node.leader == turn.context.node.node { leaderTerm = turn.context.node.term }
     turn.submit(command)
   }
@@ -35,6 +35,7 @@ struct AppliedWriteCall: EtcdCall {
     guard step != Self.barrierStep else { return respond(&turn) }
     switch try Reply(reply) {
     case .leaseGranted(let id, let ttl): grant = (id, ttl)
+    case .deleted(let deletion): revision = deletion.revision
     case .done: break
     default: throw .unexpectedReply
     }
@@ -43,8 +44,6 @@ struct AppliedWriteCall: EtcdCall {
   }
 
   private func respond(_ turn: inout EtcdTurn) {
-    let revocations = turn.context.recentRevocations
-    let revision = revokedLease.flatMap { id in revocations.last { $0.lease == id }?.revision }
     turn.respondWithHeader(at: revision) { output in
       guard let grant else { return }
       output.append(field: 2, grant.lease)

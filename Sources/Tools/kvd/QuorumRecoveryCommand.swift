@@ -56,7 +56,7 @@ enum QuorumRecoveryCommand {
       ends at index \(finding.lastIndex) in term \(finding.lastTerm).
       """
     )
-    for line in finding.corruptions + finding.droppedKeys + finding.warnings {
+    for line in finding.corruptions + finding.droppedKeyDescriptions + finding.warnings {
       Process.printError("warning: \(line)")
     }
     guard !finding.otherMembers.isEmpty else { return }

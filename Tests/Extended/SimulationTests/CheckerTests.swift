@@ -243,8 +243,9 @@ import TestSupport
     let written = Reply.written(WriteReply(revision: Revision(2), version: 2))
     let putWithTTL = Self.request(1, 2, .operation(.put(put)))
     #expect(model.observe(putWithTTL, written, at: .zero, isFirst: true) == nil)
+    let revoked = Reply.deleted(DeleteReply(revision: .zero, count: 0))
     #expect(
-      model.observe(Self.request(1, 3, .revokeLease(7)), .done, at: .zero, isFirst: true) == nil
+      model.observe(Self.request(1, 3, .revokeLease(7)), revoked, at: .zero, isFirst: true) == nil
     )
     let attached = Self.change("k", lease: 7)
     #expect(model.observe(attached, previous: nil, at: .zero) == nil)

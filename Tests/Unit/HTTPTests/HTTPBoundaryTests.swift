@@ -159,7 +159,8 @@ extension CodecTestServer {
     var server = CodecTestServer()
     server.run(.openSession(OpenSession(ttl: 10_000)))
     let last = SequenceNumber(.max)
-    let acquire = Acquire([Acquire.Target([97], .exclusive)], owner: 0x4854_5450, wait: 0)
+    var acquire = Acquire([Acquire.Target([97], .exclusive)], wait: 0)
+    acquire.hasDedicatedSession = true
     server.applyNativeRequest(
       .acquire(acquire),
       as: .session(SessionID(server.state.sessions.id(ofSlot: 0)), last, firstIncomplete: last)

@@ -50,8 +50,7 @@ struct EveryCommandWorkload {
       nodeSequence = 0
     case (.sessionOpened(let opened), .openSession(let open)) where open.label.isEmpty:
       unusedSessions.append(opened.session)
-    case (.lock(.granted(let token)), .acquire(let acquire))
-    where acquire.owner == Acquire.dedicatedSessionOwner:
+    case (.lock(.granted(let token)), .acquire(let acquire)) where acquire.hasDedicatedSession:
       fences.append(Fence(lock: acquire.targets[0].name, token: token))
     case (.lock(.claimed(let token, let key)), _): fences.append(Fence(lock: key, token: token))
     case (.transaction(let result), _): base.revision = max(base.revision, result.revision.rawValue)
@@ -95,10 +94,9 @@ struct EveryCommandWorkload {
     acquiringSession = session
     let target =
       random.chance(1, in: 2) ? Acquire.Target(Self.queue, .claim) : Acquire.Target(key())
-    return Request(
-      requestID(session, 1),
-      .acquire(Acquire([target], owner: Acquire.dedicatedSessionOwner, wait: 1000))
-    )
+    var acquire = Acquire([target], wait: 1000)
+    acquire.hasDedicatedSession = true
+    return Request(requestID(session, 1), .acquire(acquire))
   }
 
   // MARK: Keys

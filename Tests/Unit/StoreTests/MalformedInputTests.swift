@@ -87,7 +87,7 @@ import Testing
     }
   }
 
-  @Test(arguments: [1, 3, 4] as [UInt8])
+  @Test(arguments: [4, 7, 128] as [UInt8])
   func rejectsUnknownAcquireFlags(flags: UInt8) {
     var bytes = Acquire([Acquire.Target([1])], parent: UInt64(flags & 2)).encoded()
     bytes[0] = flags

@@ -38,7 +38,7 @@ import TestSupport
     #expect(driver.state.status.keys == 3)
     _ = try driver.setUser("role", ["write b"])
     _ = try driver.setUser("anna", ["write a", "inherit role"])
-    #expect(try driver.applyOneShot(.revokeLease(lease), as: anna) == .done)
+    #expect(try driver.applyOneShot(.revokeLease(lease), as: anna).code == nil)
     #expect(driver.state.status.keys == 0)
   }
 
@@ -87,7 +87,7 @@ import TestSupport
     }
     #expect(try driver.applyOneShot(.renewLeases([lease]), as: anna) == .renewed([true]))
     try attach(["b1"], to: lease)
-    #expect(try driver.applyOneShot(.revokeLease(lease), as: anna) == .done)
+    #expect(try driver.applyOneShot(.revokeLease(lease), as: anna).code == nil)
   }
 
   @Test mutating func foreignLeaseDoesNotFailBatchRenewal() throws {

@@ -177,7 +177,7 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
     for _ in 0..<10 {
       #expect(try driver.applyOneShot(.renewLeases([lease]), as: anna) == .renewed([true]))
     }
-    #expect(try driver.applyOneShot(.revokeLease(lease), as: anna) == .done)
+    #expect(try driver.applyOneShot(.revokeLease(lease), as: anna).code == nil)
     #expect(try driver.applyOneShot(.revokeLease(lease), as: anna).code == .overloaded)
     let session = try driver.openSession(as: anna)
     #expect(try driver.apply(requestID(session, 1), put("a", "2"), as: anna).code == nil)

@@ -36,7 +36,10 @@ import Testing
     }
     let fill = TransactionOperation(compares: [], then: puts, otherwise: [])
     _ = try driver.apply(requestID(session, 2), .operation(.transaction(fill)))
-    for _ in 0..<2 { #expect(try driver.apply(requestID(session, 3), .revokeLease(7)) == .done) }
+    let revocation = try driver.apply(requestID(session, 3), .revokeLease(7))
+    let deletion = DeleteReply(revision: driver.state.revision, count: UInt64(count))
+    #expect(revocation == .deleted(deletion))
+    #expect(try driver.apply(requestID(session, 3), .revokeLease(7)) == revocation)
     #expect(driver.state.revision == Revision(count == 0 ? 1 : 3))
     #expect(driver.state.keyspace.tree.liveCount == 0)
     #expect(try driver.apply(requestID(session, 4), .revokeLease(7)).code == .leaseNotFound)

@@ -287,6 +287,7 @@ final class ScenarioInterpreter {
       case "wait": wait = Self.nanoseconds(pair[1]) / 1_000_000
       case "delay": delay = Self.nanoseconds(pair[1]) / 1_000_000
       case "owner": owner = UInt64(pair[1]) ?? 0
+      case "dedicated": break
       case "parent": parent = UInt64(pair[1]) ?? 0
       default:
         let components = argument.split(separator: ":").map(String.init)
@@ -300,7 +301,9 @@ final class ScenarioInterpreter {
         targets.append(Acquire.Target(Array(components[0].utf8), mode))
       }
     }
-    return Acquire(targets, owner: owner, parent: parent, wait: wait, delay: delay)
+    var request = Acquire(targets, owner: owner, parent: parent, wait: wait, delay: delay)
+    request.hasDedicatedSession = arguments.contains("dedicated")
+    return request
   }
 
   private func query(_ arguments: [String]) throws -> Query {

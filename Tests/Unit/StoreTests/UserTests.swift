@@ -150,7 +150,7 @@ import TestSupport
     #expect(try driver.read(.lease(id, limit: 1), as: bert).code == .permissionDenied)
     #expect(try driver.applyOneShot(attach, as: anna).code == nil)
     #expect(try driver.read(.lease(id, limit: 1), as: anna).code == nil)
-    #expect(try driver.applyOneShot(.revokeLease(id), as: anna) == .done)
+    #expect(try driver.applyOneShot(.revokeLease(id), as: anna).code == nil)
   }
 
   // Invariants: U3.

@@ -12,7 +12,7 @@ package enum Reply: Hashable, Sendable {
   case done
   /// The result of a put or update (kind 1).
   case written(WriteReply)
-  /// The result of deleting a key or range (kind 2).
+  /// The result of deleting a key or range, or of revoking a lease (kind 2).
   case deleted(DeleteReply)
   /// The requested entry, or `nil` if the key doesn't exist (kind 3).
   case value(revision: Revision, KeyValue?)
@@ -117,7 +117,7 @@ package struct WriteReply: Hashable, Sendable {
   }
 }
 
-/// The result of deleting a key or range (reply kind 2).
+/// The result of deleting a key or range, or of revoking a lease (reply kind 2).
 ///
 ///     size  field
 ///     8     revision   the store revision after the deletion

@@ -56,7 +56,7 @@ package enum Command: Hashable, Sendable {
   case unbindPrefix([UInt8])
   /// Restarts the TTL of a grant's dedicated session (kind 54).
   ///
-  /// See ``Acquire/dedicatedSessionOwner``. This command may use sequence number 0.
+  /// See ``Acquire/hasDedicatedSession``. This command may use sequence number 0.
   case renewGrant(Fence)
   /// Releases a grant by closing its dedicated session (kind 55).
   case releaseGrant(Fence)
@@ -130,7 +130,7 @@ package struct Outcome: Hashable, Sendable {
 /// A command that atomically acquires a set of locks, optionally waiting for them (kind 48).
 ///
 ///     size  field
-///     1     flags     bit 1: has a parent; the other bits must be 0
+///     1     flags     bit 0: has a dedicated session; bit 1: has a parent; the other bits must be 0
 ///     8     owner     distinguishes threads that share a session
 ///     8     parent    only if bit 1 is set: the nonzero token of the enclosing grant
 ///     8     wait      timeout in milliseconds; 0 to fail immediately; all ones to wait forever
@@ -168,17 +168,16 @@ package struct Acquire: Hashable, Sendable {
     }
   }
 
-  /// The owner ID that declares a session to exist only for its first request, which is an acquire.
-  ///
-  /// The session's user can renew and release such a grant with only its fencing token.
-  package static let dedicatedSessionOwner: UInt64 = 0x4854_5450
-
   package let targets: [Target]
   package let owner: UInt64
   /// The token of a grant that the session won't release until this request has finished, or 0.
   package let parent: UInt64
   package let wait: UInt64
   package let delay: UInt64
+  /// Whether the session exists only for this request, which must be its first.
+  ///
+  /// The session's user can renew and release such a grant with only its fencing token.
+  package var hasDedicatedSession = false
 
   package init(
     _ targets: [Target],

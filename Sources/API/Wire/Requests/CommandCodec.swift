@@ -168,7 +168,8 @@ extension Outcome: WireCodable {
 extension Acquire: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let flags = try input.read(UInt8.self)
-    guard flags & ~2 == 0 else { throw .invalid("acquire flags") }
+    guard flags & ~3 == 0 else { throw .invalid("acquire flags") }
+    hasDedicatedSession = flags & 1 != 0
     owner = try input.read()
     parent = flags & 2 == 0 ? 0 : try input.read()
     guard parent != 0 || flags & 2 == 0 else { throw .invalid("parent token") }
@@ -185,7 +186,7 @@ extension Acquire: WireCodable {
   }
 
   package func encode(into output: inout [UInt8]) {
-    output.append(parent == 0 ? 0 : 2)
+    output.append((hasDedicatedSession ? 1 : 0) | (parent == 0 ? 0 : 2))
     output.append(littleEndian: owner)
     if parent != 0 { output.append(littleEndian: parent) }
     output.append(littleEndian: wait)

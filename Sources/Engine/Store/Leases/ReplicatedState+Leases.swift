@@ -153,16 +153,10 @@ extension ReplicatedState {
     execution.context.work.charge(keys: 8 * keys.count)
     guard keys.count < keysPerStep else { return }
     if let slot = leases.slot(of: id) { removeLease(slot) }
-    recordRevocation(of: id)
-    Reply.done.encode(into: &output)
-    execution.phase = .committing(position: execution.firstChange)
-  }
-
-  private mutating func recordRevocation(of id: UInt64) {
-    let keptCount = 512
-    if recentRevocations.count == 2 * keptCount { recentRevocations.removeFirst(keptCount) }
     let revision = keyspace.hasChanges ? keyspace.pendingRevision : keyspace.revision
-    recentRevocations.append((id, Revision(revision)))
+    let count = UInt64(keyspace.transactionChanges.count)
+    Reply.deleted(DeleteReply(revision: Revision(revision), count: count)).encode(into: &output)
+    execution.phase = .committing(position: execution.firstChange)
   }
 
   private func attachedKeys(of owner: UInt64, limit: Int) -> [[UInt8]] {

@@ -40,6 +40,8 @@ struct LockEntryList: Sendable {
 struct LockRequest: SlotElement {
   let session: UInt64
   let sessionSlot: UInt32
+  /// Whether the session exists only for this request.
+  let hasDedicatedSession: Bool
   let sequence: UInt64
   let owner: UInt64
   /// The token of the enclosing grant, which belongs to the same session, or 0 if there is none.

@@ -28,6 +28,7 @@ extension ReplicatedState {
     let request = LockRequest(
       session: caller.session.rawValue,
       sessionSlot: slot,
+      hasDedicatedSession: acquire.hasDedicatedSession && caller.sequence.rawValue == 1,
       sequence: caller.sequence.rawValue,
       owner: acquire.owner,
       parent: requester.parent,
@@ -165,9 +166,7 @@ extension ReplicatedState {
       throw Failure(code)
     }
     // Any other session may hold more locks, and its client is responsible for renewing it.
-    guard request.owner == Acquire.dedicatedSessionOwner, request.sequence == 1 else {
-      throw Failure(.sessionRequired)
-    }
+    guard request.hasDedicatedSession else { throw Failure(.sessionRequired) }
     var holder = caller
     holder.slot = request.sessionSlot
     holder.session = SessionID(request.session)

@@ -231,6 +231,7 @@ extension LockRequest: SnapshotElement {
     nextInSession = try input.read()
     previousInSession = try input.read()
     parent = try input.read()
+    hasDedicatedSession = try input.readFlag("dedicated session")
   }
 
   func encode(into output: inout [UInt8]) {
@@ -243,6 +244,7 @@ extension LockRequest: SnapshotElement {
       output.append(littleEndian: field)
     }
     output.append(littleEndian: parent)
+    output.append(hasDedicatedSession ? 1 : 0)
   }
 }
 

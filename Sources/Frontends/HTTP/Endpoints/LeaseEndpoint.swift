@@ -48,7 +48,7 @@ enum LeaseEndpoint {
     UnaryExchange { (turn) throws(HTTPError) in
       turn.submit(.revokeLease(id), as: try turn.identity())
     } makeResponse: { (reply) throws(HTTPError) in
-      guard case .done = reply else { throw .unexpectedReply }
+      guard case .deleted = reply else { throw .unexpectedReply }
       return HTTPResponse(fields: ("lease", .string("\(id)")), ("revoked", .bool(true)))
     }
   }

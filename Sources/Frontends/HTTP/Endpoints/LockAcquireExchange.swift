@@ -222,7 +222,8 @@ struct LockAcquireExchange: HTTPExchange {
 
   private func acquire(in session: SessionID, _ turn: inout HTTPTurn) {
     let target = Acquire.Target(name, mode)
-    let request = Acquire([target], owner: Acquire.dedicatedSessionOwner, wait: waitMilliseconds)
+    var request = Acquire([target], wait: waitMilliseconds)
+    request.hasDedicatedSession = true
     let identity = RequestIdentity.session(session, Self.sequence, firstIncomplete: Self.sequence)
     turn.submit(.acquire(request), as: identity, step: Step.acquire.rawValue)
   }

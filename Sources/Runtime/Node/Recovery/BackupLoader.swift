@@ -133,7 +133,7 @@ struct BackupLoader {
   }
 
   private mutating func describe(_ seed: ClusterSeed) {
-    for line in seed.summary.droppedKeys { note(.warning, line) }
+    for line in seed.summary.droppedKeyDescriptions { note(.warning, line) }
     note(
       .info,
       """

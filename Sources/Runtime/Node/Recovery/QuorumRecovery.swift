@@ -33,7 +33,7 @@ public final class QuorumRecovery {
     /// Human-readable descriptions of any corruption found and, after a salvage, of what was lost.
     public let corruptions: [String]
     /// Human-readable descriptions of the keys that end with their sessions or have expired.
-    public let droppedKeys: [String]
+    public let droppedKeyDescriptions: [String]
     /// Human-readable reasons why revisions or fencing tokens may repeat, such as a wrong clock.
     public let warnings: [String]
   }
@@ -106,7 +106,7 @@ public final class QuorumRecovery {
       otherMembers: members.map(\.id).filter { $0 != nodeID }.map { MemberID($0.rawValue) },
       keyCount: Int(clamping: seed.state.status.keys),
       corruptions: survivor.findings.map { "\($0)" } + losses,
-      droppedKeys: seed.summary.droppedKeys,
+      droppedKeyDescriptions: seed.summary.droppedKeyDescriptions,
       warnings: seed.summary.warnings
     )
   }

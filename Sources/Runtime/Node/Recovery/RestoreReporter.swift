@@ -31,7 +31,7 @@ final class RestoreReporter {
 
 extension RestoreSummary {
   /// Operator-facing descriptions of the keys that were dropped.
-  var droppedKeys: [String] {
+  var droppedKeyDescriptions: [String] {
     [
       (sessionKeyCount, "belonged to sessions, which have ended"),
       (expiredKeyCount, "had already expired"),

@@ -21,7 +21,7 @@ extension LockModel {
         guard let lease = leases[id] else { continue }
         leases[id]?.deadline = max(lease.deadline, now + lease.ttl)
       }
-    case (.revokeLease(let id), .done), (.revokeLease(let id), .deleted):
+    case (.revokeLease(let id), _) where reply.code == nil:
       leases[id] = nil
       explicitlyEnded[id] = now
     default: break

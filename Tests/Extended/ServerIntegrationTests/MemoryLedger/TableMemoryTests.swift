@@ -140,7 +140,7 @@ import Testing
   @Test func everyPartOfStateHasScenarioOrFixedBound() {
     let measured = ["keyspace", "sessions", "leases", "locks", "replyCache", "timers"]
     let setByOperator = ["users", "quotas", "settings", "features", "machine", "machineWriter"]
-    let transient = ["pendingOperation", "recentRevocations", "addressOnlyMarker"]
+    let transient = ["pendingOperation", "addressOnlyMarker"]
     func isPlain<Value>(_ value: Value) -> Bool { _isPOD(Value.self) }
     let owners = Mirror(reflecting: ReplicatedState()).children.filter {
       !_openExistential($0.value, do: isPlain)

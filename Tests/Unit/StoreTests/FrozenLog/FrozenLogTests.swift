@@ -71,7 +71,7 @@ import Testing
         }
       }
     }
-    #expect(CRC32C(of: results.span).value == 1_689_291_628)
+    #expect(CRC32C(of: results.span).value == 1_960_271_444)
   }
 
   /// Checks the log that the next release will record, and writes it to `ROOST_RECORD_LOG` if set.

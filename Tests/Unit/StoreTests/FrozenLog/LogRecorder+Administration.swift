@@ -97,7 +97,7 @@ extension LogRecorder {
     run(write("b"), by: Sender(ann.credential.delegated))
     let session = try openSession(of: bob.credential)
     let lease = try grantLease(ttl: 60_000, by: bob)
-    let fence = try acquire("b", by: session, owner: Acquire.dedicatedSessionOwner)
+    let fence = try acquire("b", by: session, isDedicated: true)
     let denied: [Command] = [
       .operation(write("b")), .operation(read("c")), .compact(state.revision), lock("b"),
       .renewLeases([lease]), .revokeLease(lease), .renewGrant(fence), .user(.remove([97])),

@@ -26,10 +26,11 @@ extension LogRecorder {
   func acquire(
     _ name: String,
     by sender: Sender,
-    owner: UInt64 = 0,
+    isDedicated: Bool = false,
     delay: UInt64 = 0
   ) throws -> Fence {
-    let request = Acquire([Acquire.Target(bytes(name))], owner: owner, delay: delay)
+    var request = Acquire([Acquire.Target(bytes(name))], delay: delay)
+    request.hasDedicatedSession = isDedicated
     let token = run(.acquire(request), by: sender)?.grantedToken
     return Fence(lock: bytes(name), token: try #require(token))
   }
@@ -174,7 +175,7 @@ extension LogRecorder {
     run(write("p/a", [49], fenced), failsWith: .fenced)
     run(.unbindPrefix(bytes("p/")))
     run(write("p/a"))
-    let grant = try acquire("lock", by: openSession(), owner: Acquire.dedicatedSessionOwner)
+    let grant = try acquire("lock", by: openSession(), isDedicated: true)
     run(.renewGrant(grant))
     run(.releaseGrant(grant))
     run(.renewGrant(grant), failsWith: .lockNotHeld)

@@ -341,8 +341,9 @@ struct Model {
       guard let leaseIndex = lease(id), !leases[leaseIndex].isImplicit else {
         throw Failure(.leaseNotFound, detail: id)
       }
+      let count = UInt64(keys(in: .all).count { $0.lease == id })
       endLease(id)
-      return .done
+      return .deleted(DeleteReply(revision: Revision(revision), count: count))
     case .compact(let revision):
       guard revision.rawValue <= self.revision else {
         throw Failure(.futureRevision, detail: self.revision)
