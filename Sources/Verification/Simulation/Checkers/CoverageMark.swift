@@ -44,6 +44,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case logIncomplete = "start with a log that lost synced entries"
   case corruptionRepaired = "corrupt log repaired from peers"
   case diskFull = "disk full"
+  case shutdownCompleted = "node shut down gracefully"
   case appliedOnFullDisk = "entry applied while the disk is full"
   case snapshotStarted = "snapshot started"
   case snapshotSaved = "snapshot saved"

@@ -158,7 +158,7 @@ extension SimulatedCluster {
       return false
     }
     return node.disk.latency == node.baselineLatency && !node.disk.isStalled
-      && node.disk.capacity == nil
+      && node.disk.capacity == nil && process.downtimeAfterShutdown == nil
       && faults.impairedNode != node.index && !isInSecondCluster(node)
       && process.withReplica { $0.admitsRequests && !$0.isNonMember }
       && node.disk.nextWriteFailure == nil

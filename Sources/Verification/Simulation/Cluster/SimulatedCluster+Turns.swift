@@ -48,6 +48,10 @@ extension SimulatedCluster {
     }
     process.lastTurnTime = localTime
     guard runTurn(localTime, node, process) else { return }
+    if let downtime = process.downtimeAfterShutdown, process.withServer({ $0.isStopped }) {
+      hit(.shutdownCompleted)
+      return kill(node, downtime: downtime)
+    }
     recordState(node, process)
     updateFingerprint(UInt64(node.index) << 32 | process.withReplica { $0.applied.rawValue })
     let deadline = min(
@@ -125,6 +129,7 @@ extension SimulatedCluster {
     case .membershipChange(let members): beginMembershipChange(members, on: node, process)
     case .backupLoaded(let event, let identity): process.server.didLoadBackup(event, for: identity)
     case .replacement(let member): beginReplacement(of: member, on: node, process)
+    case .shutdown: process.server.beginShutdown()
     case .leadershipTransfer:
       let didStart = process.server.replica.transferLeadership(now: process.server.now)
       if didStart { trace("node \(node.id)", "started leadership transfer") }

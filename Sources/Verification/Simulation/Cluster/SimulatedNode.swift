@@ -118,6 +118,7 @@ final class NodeProcess {
     case membershipChange([Member])
     case replacement(NodeID)
     case leadershipTransfer
+    case shutdown
     case backupLoaded(RestoreEvent, for: ClusterIdentity)
   }
 
@@ -135,6 +136,8 @@ final class NodeProcess {
   let initialIdentity: ClusterIdentity
   /// The parts of a backup that an operator has sent so far.
   var receivedBackup: [UInt8] = []
+  /// The time between the exit and the restart, or `nil` unless the node is shutting down.
+  var downtimeAfterShutdown: UInt64?
   /// Whether a snapshot is being saved.
   var isSavingSnapshot = false
   /// Whether the process has started loading a snapshot that it received.

@@ -20,6 +20,8 @@ package enum FaultAction: Equatable, Sendable {
   ///
   /// Writes that were already submitted to the kernel can still reach the disk.
   case kill(node: Int, downtime: UInt64)
+  /// Shuts a node down gracefully, and restarts it `downtime` after it has exited.
+  case shutdown(node: Int, downtime: UInt64)
   /// Cuts power in the middle of a turn, after the given number of server steps.
   case powerLossInTurn(node: Int, steps: Int, downtime: UInt64)
   /// Suspends a node's process and later resumes it.
@@ -118,6 +120,7 @@ extension FaultAction {
     switch self {
     case .powerLoss: "power loss"
     case .kill: "kill"
+    case .shutdown: "shutdown"
     case .powerLossInTurn: "power loss mid-turn"
     case .pause: "pause"
     case .partition: "partition"
@@ -162,6 +165,8 @@ extension FaultAction: CustomStringConvertible {
       "node \(node + 1) loses power for \(milliseconds(downtime))"
     case .kill(let node, let downtime):
       "node \(node + 1) is killed and restarts after \(milliseconds(downtime))"
+    case .shutdown(let node, let downtime):
+      "node \(node + 1) shuts down and restarts after \(milliseconds(downtime))"
     case .powerLossInTurn(let node, let steps, let downtime):
       "node \(node + 1) will lose power \(steps) steps from now, for \(milliseconds(downtime))"
     case .pause(let node, let duration): "node \(node + 1) is paused for \(milliseconds(duration))"

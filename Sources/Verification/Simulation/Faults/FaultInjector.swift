@@ -52,6 +52,9 @@ final class FaultInjector {
     switch action {
     case .powerLoss(let node, let downtime): cluster.losePower(nodes[node], downtime: downtime)
     case .kill(let node, let downtime): cluster.kill(nodes[node], downtime: downtime)
+    case .shutdown(let node, let downtime):
+      nodes[node].process?.downtimeAfterShutdown = downtime
+      cluster.post(.shutdown, to: nodes[node])
     case .powerLossInTurn(let node, let steps, let downtime):
       if nodes[node].process != nil { nodes[node].pendingPowerLoss = (steps, downtime) }
     case .pause(let node, let duration):
@@ -213,6 +216,7 @@ final class FaultInjector {
       node.turnDelay = nil
       node.process?.withServer(cluster.restoreClientMemory)
       if node.pausedUntil > now { node.pausedUntil = now }
+      if node.process?.downtimeAfterShutdown != nil { cluster.kill(node, downtime: 0) }
       if node.process == nil {
         cluster.queue.add(.start(node: node.index, generation: node.startCount), at: now + 1)
       } else {

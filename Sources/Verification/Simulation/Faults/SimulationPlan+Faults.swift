@@ -59,6 +59,7 @@ extension SimulationPlan {
     func add(_ action: FaultAction) { faults.append(Fault(time: time, action: action)) }
     switch kind {
     case .powerLoss: add(.powerLoss(node: node, downtime: downtime))
+    case .kill where downtime.isMultiple(of: 3): add(.shutdown(node: node, downtime: downtime))
     case .kill: add(.kill(node: node, downtime: downtime))
     case .powerLossInTurn:
       add(.powerLossInTurn(node: node, steps: Int(random.draw(from: 1...80)), downtime: downtime))

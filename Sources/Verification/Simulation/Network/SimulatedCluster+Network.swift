@@ -1,4 +1,6 @@
 import RoostBase
+import RoostCodec
+import RoostServer
 import RoostWire
 
 /// Connection setup, teardown, and data transfer.
@@ -31,7 +33,7 @@ extension SimulatedCluster {
     }
     let isWorkload = from >= plan.nodeCount && connection.externalClient == nil
     guard let process = node.process, !network.isRefused(from: from, to: to),
-      !(isWorkload && node.hasTemporaryDisk)
+      !(isWorkload && node.hasTemporaryDisk), process.withServer({ !$0.context.node.isStopping })
     else {
       return notifyClosed(connection, to: from)
     }
