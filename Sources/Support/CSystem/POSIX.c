@@ -49,19 +49,14 @@ static void reset_signals(posix_spawnattr_t *attributes) {
   posix_spawnattr_setsigmask(attributes, &blocked);
 }
 
-int roost_spawn(char *const *argv, char *const *envp, int new_group, int parent_fd, int child_fd,
-                int *process) {
+int roost_spawn(char *const *argv, char *const *envp, int new_group, int *process) {
   posix_spawnattr_t attributes;
-  posix_spawn_file_actions_t actions;
   posix_spawnattr_init(&attributes);
-  posix_spawn_file_actions_init(&actions);
   reset_signals(&attributes);
   int group = new_group ? POSIX_SPAWN_SETPGROUP : 0;
   posix_spawnattr_setflags(&attributes, (short)(group | POSIX_SPAWN_SETSIGDEF | POSIX_SPAWN_SETSIGMASK));
-  if (parent_fd >= 0) posix_spawn_file_actions_adddup2(&actions, parent_fd, child_fd);
   pid_t id = 0;
-  int code = posix_spawnp(&id, argv[0], &actions, &attributes, argv, envp);
-  posix_spawn_file_actions_destroy(&actions);
+  int code = posix_spawnp(&id, argv[0], NULL, &attributes, argv, envp);
   posix_spawnattr_destroy(&attributes);
   *process = id;
   return code;

@@ -5,9 +5,6 @@ import Synchronization
 
 /// A spawned child process, which is reaped on a background thread.
 package final class ChildProcess: Sendable {
-  /// The descriptor number at which the child inherits the passed file descriptor.
-  package static let passedDescriptor: Int32 = 3
-
   package let id: Int32
   private let isGroupLeader: Bool
   private let awaitsOrphans: Bool
@@ -24,7 +21,6 @@ package final class ChildProcess: Sendable {
   ///   - inOwnGroup: Whether to create a process group, so that the child and its descendants can
   ///     be signaled together.
   ///   - environment: The variables to set for the child, or to remove if the value is `nil`.
-  ///   - inheritedDescriptor: A descriptor that the child inherits as ``passedDescriptor``.
   ///   - awaitsOrphans: Whether to also wait for all descendants, including those that left the
   ///     process group. If `true`, this process must have no other children.
   ///   - terminal: The terminal to share with the child, which must be in its own group.
@@ -33,7 +29,6 @@ package final class ChildProcess: Sendable {
     _ command: [[UInt8]],
     inOwnGroup: Bool,
     environment: [String: [UInt8]?] = [:],
-    passing inheritedDescriptor: Int32? = nil,
     awaitingOrphans awaitsOrphans: Bool = false,
     sharing terminal: SharedTerminal? = nil
   ) throws(SystemError) {
@@ -45,7 +40,7 @@ package final class ChildProcess: Sendable {
     // If this process inherited an ignored SIGCHLD, the kernel would discard the exit status.
     RoostLibc.signal(SIGCHLD, SIG_DFL)
     let variables = Process.environmentEntries(applying: environment)
-    id = try Self.spawn(command, variables, inOwnGroup: inOwnGroup, passing: inheritedDescriptor)
+    id = try Self.spawn(command, variables, inOwnGroup: inOwnGroup)
     terminal?.didStart(id)
     let observer = terminal?.observer
     try Thread.start(named: "roost-child") { self.reap(observer) }
@@ -71,8 +66,7 @@ package final class ChildProcess: Sendable {
   private static func spawn(
     _ command: [[UInt8]],
     _ variables: [[UInt8]],
-    inOwnGroup: Bool,
-    passing inheritedDescriptor: Int32?
+    inOwnGroup: Bool
   ) throws(SystemError) -> Int32 {
     var id: Int32 = 0
     // SAFETY: The duplicated strings outlive the spawn call and are freed exactly once.
@@ -88,8 +82,6 @@ package final class ChildProcess: Sendable {
       Array(strings[..<command.count]) + [nil],
       Array(strings[command.count...]) + [nil],
       inOwnGroup ? 1 : 0,
-      inheritedDescriptor ?? -1,
-      passedDescriptor,
       &id
     )
     guard code == 0 else {

@@ -35,9 +35,9 @@ package struct NumberPipe: ~Copyable, Sendable {
 
 /// Reads from a ``NumberPipe`` inherited from the parent process.
 package enum NumberPipeReader {
-  /// Prevents child processes from inheriting the descriptor.
-  package static func setCloseOnExec(_ descriptor: Int32) {
-    _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
+  /// Sets whether child processes inherit the descriptor.
+  package static func setInherited(_ isInherited: Bool, _ descriptor: Int32) {
+    _ = fcntl(descriptor, F_SETFD, isInherited ? 0 : FD_CLOEXEC)
   }
 
   /// Reads the next integer, blocking unless the descriptor is readable.

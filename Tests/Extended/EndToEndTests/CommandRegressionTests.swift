@@ -116,8 +116,10 @@ import Testing
     let path = "/tmp/roost-late-\(UUID().uuidString.prefix(8))"
     // Start the watchdog with an expired deadline, as if kvctl had been suspended between acquiring
     // the lock and starting the command.
-    let line =
-      "exec 3< <(sleep 3 >/dev/null 2>&1); kvctl --guard tsv 1000 1000 lockHolder false touch \(path)"
+    let line = """
+      exec 3< <(sleep 3 >/dev/null 2>&1)
+      kvctl --guard tsv 1000 1000 lockHolder false 3 touch \(path)
+      """
     let result = try ShellCommand(line, endpoints: [])
     #expect(result.code == 120 && result.standardError.contains("before the command was started"))
     #expect(!FileManager.default.fileExists(atPath: path))

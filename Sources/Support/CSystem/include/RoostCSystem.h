@@ -54,9 +54,8 @@ int roost_anonymous_file(void);
 /// Spawns a program, searching for it in PATH. Returns 0 or an error number.
 ///
 /// The child starts with default signal handling and an empty signal mask. It leads a new process
-/// group if `new_group` is set. Unless `parent_fd` is -1, the child inherits it as `child_fd`.
-int roost_spawn(char *const *argv, char *const *envp, int new_group, int parent_fd, int child_fd,
-                int *process);
+/// group if `new_group` is set.
+int roost_spawn(char *const *argv, char *const *envp, int new_group, int *process);
 
 /// Installs a signal handler, and preserves errno around it. `sender` is a process ID, 0 for the
 /// terminal, or -1 if it is unknown.

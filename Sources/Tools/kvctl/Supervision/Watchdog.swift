@@ -33,6 +33,8 @@ struct Watchdog {
   private static let noticeDelay: UInt64 = 1_000_000_000
 
   private let command: ChildProcess
+  /// The descriptor from which messages are read.
+  private let pipe: Int32
   private let role: Role
   private let gracePeriod: UInt64
   private let terminal: SharedTerminal?
@@ -54,15 +56,18 @@ struct Watchdog {
     timing: (deadline: UInt64, grace: Duration),
     reading pipe: borrowing NumberPipe
   ) throws -> ChildProcess {
+    // Moving the pipe to a fixed number would replace a descriptor that the command must inherit.
+    let descriptor = pipe.readingDescriptor
+    NumberPipeReader.setInherited(true, descriptor)
+    defer { NumberPipeReader.setInherited(false, descriptor) }
     let settings = [
       Output.format.rawValue, "\(timing.deadline)", "\(timing.grace.milliseconds)", role.rawValue,
-      "\(SignalRelay.survivesHangUp)",
+      "\(SignalRelay.survivesHangUp)", "\(descriptor)",
     ]
     return try ChildProcess(
       [Process.executablePath, flag] + settings.map { Array($0.utf8) } + command,
       inOwnGroup: true,
-      environment: environment,
-      passing: pipe.readingDescriptor
+      environment: environment
     )
   }
 
@@ -87,9 +92,9 @@ struct Watchdog {
   /// Runs the watchdog and returns its exit code.
   ///
   /// The arguments are the output format, the lock's validity deadline, the grace period in
-  /// milliseconds, the role, whether the command ignores SIGHUP, and the command.
+  /// milliseconds, the role, whether the command ignores SIGHUP, the pipe, and the command.
   static func main(_ arguments: [[UInt8]]) -> Int32 {
-    guard arguments.count > 5,
+    guard arguments.count > 6, let pipe = Int32(String(decoding: arguments[5], as: UTF8.self)),
       let survivesHangUp = Bool(String(decoding: arguments[4], as: UTF8.self)),
       let role = Role(rawValue: String(decoding: arguments[3], as: UTF8.self)),
       let format = Format(rawValue: String(decoding: arguments[0], as: UTF8.self)),
@@ -101,12 +106,12 @@ struct Watchdog {
     Output.format = format
     Signals.discardRelayedSignals()
     if survivesHangUp { Signals.ignoreHangUps() }
-    NumberPipeReader.setCloseOnExec(ChildProcess.passedDescriptor)
+    NumberPipeReader.setInherited(false, pipe)
     var terminalSignals: [Int32] = []
     // Both kvctl and the watchdog may have been suspended since the lock was granted. Read all
     // pending messages to learn whether the lock is still held before starting the command.
-    while deadline > 0, Readable.wait(for: [ChildProcess.passedDescriptor], until: 0)[0] {
-      switch WatchdogMessage.receive() {
+    while deadline > 0, Readable.wait(for: [pipe], until: 0)[0] {
+      switch WatchdogMessage.receive(from: pipe) {
       case .lockLost, .hangUp, nil: deadline = 0
       case .terminate(let signal): return 128 + signal
       // A command that has yet to start has nothing to reload.
@@ -124,13 +129,14 @@ struct Watchdog {
         return ExitCode.lockLost
       }
       let command = try ChildProcess(
-        Array(arguments[5...]),
+        Array(arguments[6...]),
         inOwnGroup: true,
         awaitingOrphans: role != .handler,
         sharing: terminal
       )
       var watchdog = Watchdog(
         command: command,
+        pipe: pipe,
         role: role,
         gracePeriod: graceMilliseconds * 1_000_000,
         terminal: terminal,
@@ -160,7 +166,7 @@ struct Watchdog {
         isStopping
         ? deadline - min(gracePeriod / 4, deadline) : deadline - min(gracePeriod, deadline)
       var descriptors = [command.descriptor]
-      if isPipeOpen { descriptors.append(ChildProcess.passedDescriptor) }
+      if isPipeOpen { descriptors.append(pipe) }
       if let descriptor = terminal?.descriptor { descriptors.append(descriptor) }
       // No descriptor becomes readable if the command exits but leaves descendants running, so poll
       // to detect that case.
@@ -217,7 +223,7 @@ struct Watchdog {
   }
 
   private mutating func handlePipeMessage() {
-    switch WatchdogMessage.receive() {
+    switch WatchdogMessage.receive(from: pipe) {
     // Another client may already hold the lock.
     case .lockLost: stopWithinGracePeriod()
     case .hangUp: stopBeforeExpiry()

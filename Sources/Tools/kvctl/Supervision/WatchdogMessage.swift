@@ -25,8 +25,8 @@ enum WatchdogMessage {
   }
 
   /// Reads the next message, or returns `nil` if kvctl has exited.
-  static func receive() -> WatchdogMessage? {
-    NumberPipeReader.receive(from: ChildProcess.passedDescriptor).map { number in
+  static func receive(from descriptor: Int32) -> WatchdogMessage? {
+    NumberPipeReader.receive(from: descriptor).map { number in
       switch number {
       case 0: .lockLost
       case 1: .hangUp
