@@ -193,7 +193,9 @@ actor LockHolder {
       reading: pipe
     )
     let deadlineTask = Task { await sendDeadlines(grant, from: deadline) }
-    let lossTask = Task { await reportLoss(of: grant) }
+    let lossTask = Task {
+      if let loss = await cluster.loss(of: grant) { pipe.send(.lockLost(loss)) }
+    }
     let code = await SignalRelay.relay(untilExitOf: process) {
       self.pipe.send(.signal($0, isFromTerminal: $1))
     }
@@ -212,12 +214,5 @@ actor LockHolder {
       }
       try? await Task.sleep(for: gracePeriod / 2)
     }
-  }
-
-  private func reportLoss(of grant: Grant) async {
-    guard let loss = await cluster.loss(of: grant) else { return }
-    // Printing can block, so the watchdog comes first.
-    pipe.send(.lockLost)
-    Diagnostic.lockLost("the lock was lost: \(loss)").print()
   }
 }

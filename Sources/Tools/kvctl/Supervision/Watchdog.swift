@@ -1,5 +1,7 @@
 import RoostCLI
+import RoostClient
 import RoostPlatform
+import Synchronization
 
 /// A supervisor for the command passed to `kvctl lock`, `put`, or `watch`.
 ///
@@ -7,7 +9,7 @@ import RoostPlatform
 ///
 /// The watchdog is a separate process, so it keeps working if kvctl is suspended or killed. It
 /// receives each ``WatchdogMessage`` through a pipe. EOF means that kvctl has exited, so the
-/// command must stop.
+/// command must stop. Only the watchdog knows whether it stopped the command, so it prints why.
 struct Watchdog {
   /// The purpose of a command, which determines what happens to descendants that outlive it.
   enum Role: String {
@@ -31,6 +33,8 @@ struct Watchdog {
   static let flag = Array("--guard".utf8)
   /// The delay, in nanoseconds, before reporting that orphaned processes still hold the lock.
   private static let noticeDelay: UInt64 = 1_000_000_000
+  /// The reason for stopping a lock's command, until it has been printed.
+  private static let stopReason = Mutex<String?>(nil)
 
   private let command: ChildProcess
   /// The descriptor from which messages are read.
@@ -158,7 +162,15 @@ struct Watchdog {
     UInt64(String(decoding: argument, as: UTF8.self))
   }
 
-  /// Waits for the command to exit, without printing until then, because standard error can block.
+  /// Prints the reason for the stop, or waits for the thread that is printing it.
+  private static func printStopReason() {
+    stopReason.withLock { reason in
+      if let reason { Diagnostic.lockLost("\(reason); stopping the command").print() }
+      reason = nil
+    }
+  }
+
+  /// Waits for the command to exit, and prints only on other threads until then, as that can block.
   private mutating func supervise() -> Int32 {
     while true {
       // Wake up for SIGTERM first and SIGKILL later, giving the command time to exit cleanly.
@@ -174,25 +186,26 @@ struct Watchdog {
       let ready = Readable.wait(for: descriptors, until: min(nextSignalTime, nextPollTime))
       if let code = command.exitCode {
         if role == .handler, isStopping || didForwardSignal { command.kill() }
-        if role == .lockHolder, !isPipeOpen {
-          Diagnostic.lockLost(
-            "kvctl exited and is no longer renewing the lock; stopped the command"
-          ).print()
-        }
+        Self.printStopReason()
         return isStopping && role == .lockHolder ? ExitCode.lockLost : code
       }
       if isPipeOpen, ready[1] { handlePipeMessage() }
       // A hangup may signal only the foreground group, and so miss kvctl.
-      if terminal?.isLent == true, !survivesHangUp, !SignalRelay.hasTerminal { stopBeforeExpiry() }
+      if terminal?.isLent == true, !survivesHangUp, !SignalRelay.hasTerminal {
+        stopBeforeExpiry(because: "the terminal was closed")
+      }
       let now = SystemClock.monotonicNanoseconds()
       terminal?.update(now: now)
-      if terminal?.isStranded == true { stopWithinGracePeriod() }
+      if terminal?.isStranded == true {
+        stopWithinGracePeriod(because: "the terminal is no longer available")
+      }
       handleOrphans(now)
       if now >= deadline - min(gracePeriod / 4, deadline) {
-        isStopping = true
+        command.kill()
+        didStop(because: "the lock was not renewed in time")
         killAll()
       } else if now >= deadline - min(gracePeriod, deadline) {
-        stop()
+        stop(because: "the lock was not renewed in time")
       }
     }
   }
@@ -212,7 +225,7 @@ struct Watchdog {
 
   private mutating func handleOrphans(_ now: UInt64) {
     guard command.hasRunningOrphans else { return }
-    guard role == .lockHolder else { return stopWithinGracePeriod() }
+    guard role == .lockHolder else { return stopWithinGracePeriod(because: "its parent exited") }
     let since = orphansSince ?? now
     orphansSince = since
     guard since < now, now - since > Self.noticeDelay else { return }
@@ -225,8 +238,8 @@ struct Watchdog {
   private mutating func handlePipeMessage() {
     switch WatchdogMessage.receive(from: pipe) {
     // Another client may already hold the lock.
-    case .lockLost: stopWithinGracePeriod()
-    case .hangUp: stopBeforeExpiry()
+    case .lockLost(let loss): stopWithinGracePeriod(because: "the lock was lost: \(loss)")
+    case .hangUp: stopBeforeExpiry(because: "the terminal was closed")
     case .terminate(let signal):
       didForwardSignal = true
       terminal?.didInterruptCaller = true
@@ -238,24 +251,31 @@ struct Watchdog {
       if !isStopping { deadline = max(deadline, newDeadline) }
     case nil:
       isPipeOpen = false
-      stopBeforeExpiry()
+      stopBeforeExpiry(because: "kvctl exited and is no longer renewing the lock")
     }
   }
 
   /// Stops the command, which may use the rest of its lock's TTL to clean up.
-  private mutating func stopBeforeExpiry() {
-    if role == .lockHolder { stop() } else { stopWithinGracePeriod() }
+  private mutating func stopBeforeExpiry(because reason: String) {
+    if role == .lockHolder { stop(because: reason) } else { stopWithinGracePeriod(because: reason) }
   }
 
-  private mutating func stopWithinGracePeriod() {
+  private mutating func stopWithinGracePeriod(because reason: String) {
     deadline = min(deadline, SystemClock.monotonicNanoseconds() + gracePeriod)
-    stop()
+    stop(because: reason)
   }
 
-  private mutating func stop() {
+  private mutating func stop(because reason: String) {
+    if !isStopping { command.terminate() }
+    didStop(because: reason)
+  }
+
+  private mutating func didStop(because reason: String) {
     guard !isStopping else { return }
     isStopping = true
-    command.terminate()
+    guard role == .lockHolder else { return }
+    Self.stopReason.withLock { $0 = reason }
+    try? Thread.start(named: "roost-notice") { Self.printStopReason() }
   }
 }
 

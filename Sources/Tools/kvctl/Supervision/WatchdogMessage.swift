@@ -1,8 +1,9 @@
 import RoostCLI
+import RoostClient
 
 /// A message from kvctl to its ``Watchdog``, which travels through a pipe as one integer.
 enum WatchdogMessage {
-  case lockLost
+  case lockLost(LockLoss)
   /// The terminal has closed.
   case hangUp
   /// A signal that asks the command's whole process group to exit.
@@ -28,11 +29,14 @@ enum WatchdogMessage {
   static func receive(from descriptor: Int32) -> WatchdogMessage? {
     NumberPipeReader.receive(from: descriptor).map { number in
       switch number {
-      case 0: .lockLost
       case 1: .hangUp
       case 2..<64: .terminate(signal: Int32(number))
       case 64..<128: .relay(signal: Int32(number - 64))
       case 128..<192: .terminal(signal: Int32(number - 128))
+      case 192: .lockLost(.forced)
+      case 193: .lockLost(.sessionEnded)
+      case 194: .lockLost(.unproven)
+      case 195: .lockLost(.nodeRemoved)
       default: .deadline(number)
       }
     }
@@ -42,11 +46,14 @@ enum WatchdogMessage {
 extension NumberPipe {
   func send(_ message: WatchdogMessage) {
     switch message {
-    case .lockLost: send(0)
     case .hangUp: send(1)
     case .terminate(let signal): send(UInt64(signal))
     case .relay(let signal): send(UInt64(signal) + 64)
     case .terminal(let signal): send(UInt64(signal) + 128)
+    case .lockLost(.forced): send(192)
+    case .lockLost(.sessionEnded): send(193)
+    case .lockLost(.unproven): send(194)
+    case .lockLost(.nodeRemoved): send(195)
     case .deadline(let time): send(time)
     }
   }
