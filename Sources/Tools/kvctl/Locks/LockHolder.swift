@@ -207,12 +207,15 @@ actor LockHolder {
   /// Sends the lock's validity deadline to the watchdog whenever a renewal extends it.
   private func sendDeadlines(_ grant: Grant, from initialDeadline: UInt64) async {
     var lastDeadline = initialDeadline
-    while !Task.isCancelled {
-      if let deadline = await cluster.validityDeadline(grant), deadline > lastDeadline {
+    while !Task.isCancelled, let deadline = await cluster.validityDeadline(grant) {
+      if deadline > lastDeadline {
         lastDeadline = deadline
         pipe.send(.deadline(deadline))
       }
-      try? await Task.sleep(for: gracePeriod / 2)
+      // Poll faster as SIGTERM approaches, so that a late renewal still prevents it.
+      let validity = deadline - min(deadline, SystemClock.monotonicNanoseconds())
+      let delay = min(gracePeriod, .nanoseconds(validity) - gracePeriod) / 2
+      try? await Task.sleep(for: max(delay, .milliseconds(1)))
     }
   }
 }

@@ -183,13 +183,14 @@ struct Watchdog {
       // No descriptor becomes readable if the command exits but leaves descendants running, so poll
       // to detect that case.
       let nextPollTime = SystemClock.monotonicNanoseconds() + Self.noticeDelay / 2
-      let ready = Readable.wait(for: descriptors, until: min(nextSignalTime, nextPollTime))
+      _ = Readable.wait(for: descriptors, until: min(nextSignalTime, nextPollTime))
       if let code = command.exitCode {
         if role == .handler, isStopping || didForwardSignal { command.kill() }
         Self.printStopReason()
         return isStopping && role == .lockHolder ? ExitCode.lockLost : code
       }
-      if isPipeOpen, ready[1] { handlePipeMessage() }
+      // If the watchdog was suspended, only the last of the pending deadlines is current.
+      while isPipeOpen, Readable.wait(for: [pipe], until: 0)[0] { handlePipeMessage() }
       // A hangup may signal only the foreground group, and so miss kvctl.
       if terminal?.isLent == true, !survivesHangUp, !SignalRelay.hasTerminal {
         stopBeforeExpiry(because: "the terminal was closed")

@@ -1,7 +1,9 @@
 """Tests what a supervised command inherits, and when and why `kvctl lock` stops it."""
 
+import os
 import signal
 import subprocess
+import time
 
 import pytest
 
@@ -31,15 +33,15 @@ def test_command_inherits_exactly_callers_descriptors(environment, supervisor, r
 class Holder(Terminal):
     """A job under `kvctl lock`, whose lock is named after its directory."""
 
-    def __init__(self, home, environment, ttl, job="exec sleep 300"):
-        script = f"trap 'touch stopped; exit' TERM; ({job}) & touch started; wait"
+    def __init__(self, home, environment, ttl):
+        script = "echo $PPID >watchdog; touch started; until [ -e done ]; do sleep 0.1; done"
         command = ["kvctl", "lock", home.name, "--ttl", ttl, "--", "sh", "-c", script]
         # A job that reads from the terminal would get the kernel's SIGHUP before kvctl stops it.
         shell = ["sh", "-c", 'exec "$@" </dev/null', "sh"]
         super().__init__(shell + command, home, environment, stderr=subprocess.PIPE)
 
-    def wait_for(self, name):
-        wait_until((self.home / name).exists, f"the job to have {name}")
+    def wait_for_job(self):
+        wait_until((self.home / "started").exists, "the job to start")
 
     def errors(self):
         """Waits until kvctl, its watchdog, and the job have exited."""
@@ -58,7 +60,7 @@ class Holder(Terminal):
 )
 def test_says_once_why_it_stops_job(shared_nodes, environment, tmp_path, cause, reason):
     with Holder(tmp_path, environment, "10s" if cause == "freeze" else "1h") as holder:
-        holder.wait_for("started")
+        holder.wait_for_job()
         if cause == "release":
             shared_nodes.kvctl("holder", "release", tmp_path.name, "--yes")
         elif cause == "hangup":
@@ -71,3 +73,18 @@ def test_says_once_why_it_stops_job(shared_nodes, environment, tmp_path, cause, 
             holder.process.send_signal(signal.SIGCONT)
         assert holder.errors() == [f"error: {reason}; stopping the command"]
         assert holder.process.returncode == (-signal.SIGKILL if cause == "kill" else LOCK_LOST)
+
+
+@pytest.mark.timed
+@pytest.mark.parametrize("frozen, ttl, seconds", [("kvctl", 30, 25.5), ("watchdog", 6, 10)])
+def test_keeps_job_whose_lock_is_renewed_in_time(environment, tmp_path, frozen, ttl, seconds):
+    """Without a renewal, the job would get SIGTERM after 89% of the TTL."""
+    with Holder(tmp_path, environment, f"{ttl}s") as holder:
+        holder.wait_for_job()
+        pid = holder.process.pid if frozen == "kvctl" else int((tmp_path / "watchdog").read_text())
+        os.kill(pid, signal.SIGSTOP)
+        time.sleep(seconds)
+        os.kill(pid, signal.SIGCONT)
+        time.sleep(3)
+        (tmp_path / "done").touch()
+        assert (holder.errors(), holder.process.returncode) == ([], 0)
