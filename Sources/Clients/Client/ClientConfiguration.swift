@@ -32,7 +32,7 @@ public struct ClientConfiguration: Sendable {
   ///
   /// If the client doesn't renew its session within this time, the cluster expires the session and
   /// releases its locks. Disabling sessions saves a round trip for programs that make only a few
-  /// requests, but makes locks unavailable.
+  /// requests, but makes locks unavailable. The TTL must exceed three round trips to the cluster.
   public var sessionLifetime: Duration? = .seconds(10)
   /// A label whose first 256 bytes identify this client in session and lock listings.
   public var label = ""

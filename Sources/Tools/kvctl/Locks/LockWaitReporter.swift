@@ -22,16 +22,16 @@ struct LockWaitReporter {
     _ = try await cluster.admin.lock(names[0], waiters: 1)
     let progressTask = timeout == .zero ? nil : Task { await reportHolders(since: start) }
     defer { progressTask?.cancel() }
+    var remaining: Duration? { timeout.map { max(.zero, $0 - (clock.now - start)) } }
     while true {
-      let remaining = timeout.map { max(.zero, $0 - (clock.now - start)) }
       do {
         let grant = try await cluster.acquire(locks, timeout: remaining)
         if let grant, await cluster.validityDeadline(grant) == nil {
           // The grant was delayed by an outage and may already have expired and passed to the next
-          // waiter. Release it and retry.
+          // waiter. Slow renewals have the same effect.
           _ = try await cluster.release(grant)
-          try await Task.sleep(for: .milliseconds(50))
-          continue
+          let fix = "the TTL must exceed three round trips to the cluster"
+          throw RoostError(.timedOut, "the lock was granted, but not renewed in time; \(fix)")
         }
         let elapsed = clock.now - start
         if let grant, elapsed > Self.noticeDelay {

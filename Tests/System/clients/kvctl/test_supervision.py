@@ -10,9 +10,10 @@ import pytest
 from support.node_processes import freeze, wait_until
 from support.programs import run
 
+from .links import SlowLink
 from .terminals import Terminal
 
-LOCK_LOST = 120
+LOCK_LOST, NOT_LOCKED = 120, 122
 
 
 @pytest.fixture
@@ -88,3 +89,11 @@ def test_keeps_job_whose_lock_is_renewed_in_time(environment, tmp_path, frozen, 
         time.sleep(3)
         (tmp_path / "done").touch()
         assert (holder.errors(), holder.process.returncode) == ([], 0)
+
+
+@pytest.mark.parametrize("wait", ["0", "5s"])
+def test_obeys_wait_when_renewals_are_too_slow(shared_nodes, environment, tmp_path, wait):
+    with SlowLink(shared_nodes.access().endpoint, delay=0.25) as link:
+        options = ["--ttl", "1s", "--wait", wait, "--timeout", "20s"]
+        command = ["kvctl", "lock", tmp_path.name, *options, "--", "true"]
+        run(*command, env=environment | {"ROOST_ENDPOINTS": link.endpoint}, status=NOT_LOCKED)
