@@ -28,7 +28,9 @@ actor LockHolder {
 
       If the lock can't be renewed, COMMAND and its children get SIGTERM when a tenth
       of the TTL remains, and SIGKILL before anyone else can acquire the lock. A
-      watchdog process enforces this even if kvctl is suspended or killed.
+      watchdog process enforces this even if kvctl is suspended or killed. It stops
+      only descendants that it may signal, which excludes the work of sudo, docker
+      run, ssh, and systemctl. To run a job as root, use 'sudo kvctl lock'.
 
       \(Watchdog.signalHelp)
 

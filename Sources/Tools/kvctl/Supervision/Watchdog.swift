@@ -225,7 +225,7 @@ struct Watchdog {
   }
 
   private mutating func handleOrphans(_ now: UInt64) {
-    guard command.hasRunningOrphans else { return }
+    guard command.hasRunningOrphans, !isStopping else { return }
     guard role == .lockHolder else { return stopWithinGracePeriod(because: "its parent exited") }
     let since = orphansSince ?? now
     orphansSince = since

@@ -14,6 +14,7 @@ from .links import SlowLink
 from .terminals import Terminal
 
 LOCK_LOST, NOT_LOCKED = 120, 122
+JOB = "echo $PPID >watchdog; touch started; until [ -e done ]; do sleep 0.1; done"
 
 
 @pytest.fixture
@@ -34,8 +35,7 @@ def test_command_inherits_exactly_callers_descriptors(environment, supervisor, r
 class Holder(Terminal):
     """A job under `kvctl lock`, whose lock is named after its directory."""
 
-    def __init__(self, home, environment, ttl):
-        script = "echo $PPID >watchdog; touch started; until [ -e done ]; do sleep 0.1; done"
+    def __init__(self, home, environment, ttl, script=JOB):
         command = ["kvctl", "lock", home.name, "--ttl", ttl, "--", "sh", "-c", script]
         # A job that reads from the terminal would get the kernel's SIGHUP before kvctl stops it.
         shell = ["sh", "-c", 'exec "$@" </dev/null', "sh"]
@@ -74,6 +74,16 @@ def test_says_once_why_it_stops_job(shared_nodes, environment, tmp_path, cause, 
             holder.process.send_signal(signal.SIGCONT)
         assert holder.errors() == [f"error: {reason}; stopping the command"]
         assert holder.process.returncode == (-signal.SIGKILL if cause == "kill" else LOCK_LOST)
+
+
+def test_does_not_claim_to_hold_lock_for_child_that_survives_stop(environment, tmp_path):
+    with Holder(tmp_path, environment, "1h", f"(trap '' TERM; {JOB}) & wait") as holder:
+        holder.wait_for_job()
+        holder.process.kill()
+        # The notice about child processes would be due after two seconds.
+        time.sleep(3)
+        (tmp_path / "done").touch()
+        assert len(holder.errors()) == 1
 
 
 @pytest.mark.timed
