@@ -88,6 +88,10 @@ extension ClientMachine {
       idleWatches.append(first.id)
     }
     guard !idleWatches.isEmpty, let link = usableLink(of: selector.preferred) else { return }
+    // A new watch takes on the node's latest report, which may date from before it had a leader.
+    if endpoints[selector.preferred].interruption != nil {
+      sendProbe(to: selector.preferred, now: now, into: &effects)
+    }
     let idleIDs = idleWatches
     idleWatches = []
     for id in idleIDs {

@@ -36,6 +36,21 @@ import Testing
     }
   }
 
+  @Test func newWatchIsInterruptedOnlyIfNodeIsStillCutOff() throws {
+    for node in [Node.current, .cutOff] {
+      var cluster = ScriptedCluster(harness: .init(endpoints: 1))
+      cluster.nodes = [.cutOff, .cutOff, .cutOff]
+      _ = cluster.harness.call(.status(endpoint: 0))
+      try cluster.run(seconds: 1, writing: false)
+      cluster.nodes = [node, node, node]
+      try cluster.watch()
+      let wasInterrupted = cluster.harness.effects.notices.contains {
+        if case .watch(_, .interruption(.some)) = $0 { true } else { false }
+      }
+      #expect(wasInterrupted == (node == .cutOff), "\(node)")
+    }
+  }
+
   @Test func callsLeaveUnlessTheyAreForOneNode() throws {
     let read = CallKind.query(.linearizable, .status)
     let rows: [(node: Node, call: CallKind, connections: Int)] = [
