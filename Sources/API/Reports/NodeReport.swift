@@ -71,11 +71,6 @@ package struct NodeReport: Sendable {
     var problem = Problem(fault.code, severity, "Node \(id) \(fault.summary).", advice: advice)
     problem.node = id
     if fault == .lostData, hasLeader { problem.command = "kvctl member replace \(id)" }
-    if fault == .unreachable {
-      let host = address.prefix { $0 != ":" }
-      let isLocal = ["unix", "localhost"].contains(host) || host.hasPrefix("127.")
-      problem.command = (isLocal ? "" : "ssh \(host) ") + "journalctl -u roost -n 20"
-    }
     return problem
   }
 

@@ -84,7 +84,7 @@ import Testing
       $0[1][.quotaMember] = 3
     }
     return [
-      "A follower fails": (Diagnosis(cluster([1, 2])), .memberUnreachable, "journalctl"),
+      "A follower fails": (Diagnosis(cluster([1, 2])), .memberUnreachable, "the node's log"),
       "A majority fails": (Diagnosis(isolated), .noLeader, "Restart the missing voters"),
       "The network is partitioned": (Diagnosis(isolated), .noLeader, "RECOVERY.md"),
       "The leader's disk stalls": (diagnose(.lagging), .memberLagging, "check its disk"),
@@ -171,7 +171,7 @@ import Testing
         "h1:1: refused", "h2:1: timed out",
       ]
     )
-    #expect(problems.last?.command == "ssh h2 journalctl -u roost -n 20")
+    #expect(problems.last?.command == nil, "nothing shows where the node writes its log")
   }
 
   @Test func takesSizeOfDataFromSurvivor() {

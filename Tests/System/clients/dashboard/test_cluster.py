@@ -159,7 +159,7 @@ def test_shows_loss_of_node_and_then_quorum(nodes, traffic, dashboard):
     check_healthy(dashboard, nodes)
     nodes.kill(follower)
     expect(dashboard.find(".problems li", f"Node {follower + 1} is unreachable")).to_be_visible()
-    expect(dashboard.find(".problems code", "journalctl")).to_be_visible()
+    expect(dashboard.find(".problems", "journalctl")).to_have_count(0)
     expect(
         dashboard.find(".event", f"Node {follower + 1} became unreachable").first
     ).to_be_visible()
