@@ -1,5 +1,6 @@
 """The Cluster and Raft views, including node failures."""
 
+import json
 import statistics
 import time
 
@@ -40,6 +41,27 @@ def test_shows_healthy_cluster(nodes, access, traffic, dashboard):
     dashboard.open(access)
     check_healthy(dashboard, nodes)
     dashboard.check_layout("cluster")
+
+
+@pytest.mark.setups("single")
+def test_history_is_steady_if_samples_are_irregular(access, dashboard):
+    """A node appends an entry and serves a write each millisecond, except while it is down."""
+    ages = [250 * step + (20 if step % 3 else -20) for step in range(240, 0, -1)]
+    samples = [
+        {"ageSeconds": age / 1000, "lastIndex": 100_000 - age, "writeCount": previous - age}
+        | {"leader": False, "term": 1, "readCount": 0, "errorCount": 0}
+        for previous, age in zip(ages, ages[1:])
+    ]
+    survivor = {"id": 1, "samples": samples}
+    victim = {"id": 2, "samples": [sample | {"writeCount": 0} for sample in samples[:100]]}
+    event = f"event: history\ndata: {json.dumps({'nodes': [survivor, victim]})}\n\n"
+    dashboard.page.route("**/v1/live", lambda route: route.fulfill(body=event))
+    dashboard.page.goto(access.url)
+    script = "async () => (await import('/dashboard/live.js')).ticks"
+    ticks = wait_until(lambda: dashboard.page.evaluate(script), "the history")[4:-2]
+    assert {tick["nodes"]["1"]["appended"] for tick in ticks} == {250}
+    assert {round(tick["writes"]) for tick in ticks} == {1000}
+    assert ["2" in tick["nodes"] for tick in (ticks[90], ticks[105])] == [True, False]
 
 
 def test_shows_cluster_name(dashboard, cleanup):

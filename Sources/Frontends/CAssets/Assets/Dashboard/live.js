@@ -52,27 +52,41 @@ function recordTick(tick) {
   while (ticks[0].at < tick.at - WINDOW_MS - 2 * STEP_MS) ticks.shift()
 }
 
+const age = sample => sample.ageSeconds * 1000
+
+/**
+ * Returns the sample that covers the time `ago`, with its `duration` in milliseconds and the log
+ * index at that time, or undefined if the node wasn't running.
+ *
+ * Nodes take samples at irregular times, so a tick may contain two of them or none.
+ */
+function resample(samples, ago) {
+  const nearby = samples.filter(sample => Math.abs(age(sample) - ago) < 2 * STEP_MS)
+  const before = nearby.findLast(sample => age(sample) > ago)
+  const after = nearby.find(sample => age(sample) <= ago)
+  if (!before || !after) return nearby.length ? {...before ?? after, duration: STEP_MS} : undefined
+  const duration = age(before) - age(after), fraction = (age(before) - ago) / duration
+  const lastIndex = before.lastIndex + Math.round((after.lastIndex - before.lastIndex) * fraction)
+  return {...after, lastIndex, duration}
+}
+
 /** Merges each node's samples from the last minute into a single timeline. */
 function loadHistory({nodes}) {
   ticks.length = terms.length = 0
   clockOffset = Infinity
-  const end = Date.now(), age = sample => sample.ageSeconds * 1000
+  const end = Date.now()
   for (let ago = WINDOW_MS; ago >= STEP_MS; ago -= STEP_MS) {
     const tick = {at: end - ago, term: 0, nodes: {}, writes: 0, reads: 0, errors: 0}
-    const isInInterval = sample => age(sample) > ago - STEP_MS && age(sample) <= ago
-    const isAdjacent = sample => Math.abs(age(sample) - ago + STEP_MS / 2) < 1.5 * STEP_MS
     tick.sampled = nodes.filter(node => node.samples.some(sample => age(sample) > ago))
       .map(node => node.id)
     for (const node of nodes) {
-      // Fall back to an adjacent sample so that timing jitter doesn't look like an outage.
-      const sample = node.samples.find(isInInterval) ?? node.samples.find(isAdjacent)
+      const sample = resample(node.samples, ago)
       if (!sample) continue
       tick.nodes[node.id] = {last: sample.lastIndex, isLeader: sample.leader}
       tick.term = Math.max(tick.term, sample.term)
-      if (!isInInterval(sample)) continue
-      tick.writes += sample.writeCount * 1000 / STEP_MS
-      tick.reads += sample.readCount * 1000 / STEP_MS
-      tick.errors += sample.errorCount * 1000 / STEP_MS
+      tick.writes += sample.writeCount * 1000 / sample.duration
+      tick.reads += sample.readCount * 1000 / sample.duration
+      tick.errors += sample.errorCount * 1000 / sample.duration
       if (!sample.writeCount) continue
       tick.median = Math.max(tick.median ?? 0, sample.writeP50Seconds)
       tick.p99 = Math.max(tick.p99 ?? 0, sample.writeP99Seconds)
