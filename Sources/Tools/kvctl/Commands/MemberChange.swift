@@ -15,11 +15,14 @@ struct MemberChange {
   let target: Target
   private let cluster: ClusterClient
   private var deadline: ClientClock.Instant
+  /// The time to keep waiting after a node's latest progress, or `nil` if the deadline is fixed.
+  private let stallTimeout: Duration?
   /// The status before the change.
   private let status: ClusterStatus
 
-  init(in target: Target, within timeout: Duration) async throws {
+  init(in target: Target, within timeout: Duration, extendsOnProgress: Bool = false) async throws {
     self.target = target
+    stallTimeout = extendsOnProgress ? timeout : nil
     cluster = try ClusterClient(target.configuration)
     deadline = cluster.clock.now.advanced(by: timeout)
     status = try await target.requireStatus(of: cluster)
@@ -136,7 +139,7 @@ struct MemberChange {
     _ result: String
   ) async throws -> Report {
     let id = MemberID(member.id.rawValue)
-    try await apply([MembershipUpdate(id, role ?? member.futureRole, priority: priority)], id)
+    try await apply([MembershipUpdate(id, role ?? member.futureRole, priority: priority)], [id])
     return Report(members: [id], "Node \(id) \(result).")
   }
 
@@ -145,7 +148,7 @@ struct MemberChange {
     guard node.id.rawValue == member.id.rawValue else {
       throw RoostError(.invalid, "expected node \(member.id) at \(address), found node \(node.id)")
     }
-    try await apply([node.update(to: member.futureRole, at: address)], node.id)
+    try await apply([node.update(to: member.futureRole, at: address)], [node.id])
     return Report(members: [node.id], "Node \(node.id) has moved to \(address).")
   }
 
@@ -168,7 +171,7 @@ struct MemberChange {
       ids.append(node.id)
       updates.append(node.update(to: role, at: address))
     }
-    try await apply(updates, ids[0])
+    try await apply(updates, ids)
     let lines = ids.map { "Node \($0) has joined as a \(role == .voter ? "voter" : "learner")." }
     return Report(members: ids, lines.joined(separator: "\n"))
   }
@@ -193,7 +196,7 @@ struct MemberChange {
     guard node.id == id, let existing else {
       try await apply(
         [node.update(to: role, at: address), MembershipUpdate(id, .removed)],
-        node.id
+        [node.id]
       )
       return Report(
         members: [node.id],
@@ -219,8 +222,8 @@ struct MemberChange {
       incarnation: node.incarnation,
       address: Array(address.utf8.prefix(MemberUpdate.maxAddressLength))
     )
-    try await showingProgress(of: existing.id) {
-      try await cluster.admin.replaceMember(request, within: timeout)
+    try await showingProgress(of: [existing.id]) {
+      try await cluster.admin.replaceMember(request, within: $0)
     }
     return Report(replacing: id, changed: !isSame || existing.isJoining)
   }
@@ -235,8 +238,8 @@ struct MemberChange {
     while true {
       var refusal = RoostError(.membershipRefused, "node \(id) is not responding")
       do {
-        try await showingProgress(of: original.id) {
-          try await cluster.admin.replaceMember(MemberReplacement(original.id), within: timeout)
+        try await showingProgress(of: [original.id]) {
+          try await cluster.admin.replaceMember(MemberReplacement(original.id), within: $0)
         }
         if let status = await cluster.status().status,
           let member = status.members.first(where: { $0.id == original.id })
@@ -264,33 +267,29 @@ struct MemberChange {
     return node
   }
 
-  private func apply(_ updates: [MembershipUpdate], _ id: MemberID) async throws {
-    try await showingProgress(of: NodeID(id.rawValue)) {
-      try await cluster.admin.change(updates, within: timeout)
+  private func apply(_ updates: [MembershipUpdate], _ ids: [MemberID]) async throws {
+    try await showingProgress(of: ids.map { NodeID($0.rawValue) }) {
+      try await cluster.admin.change(updates, within: $0)
     }
   }
 
-  /// Runs a change, showing the node's catch-up progress if standard error is a terminal.
-  private func showingProgress(of id: NodeID, _ change: () async throws -> Void) async throws {
-    let progressTask = ProgressLine().isVisible ? Task { await reportProgress(of: id) } : nil
-    defer { progressTask?.cancel() }
-    try await change()
-  }
-
-  private func reportProgress(of id: NodeID) async {
-    let line = ProgressLine()
-    defer { line.clear() }
-    while !Task.isCancelled {
-      try? await Task.sleep(for: .milliseconds(600))
-      guard let leader = await cluster.status().status?.leader, !Task.isCancelled else { continue }
-      let member = leader.members.first { $0.id == id }
-      let replicatedCount = HumanFormat.count(member?.matchIndex.rawValue ?? 0)
-      line.show(
-        """
-        node \(id) has \(replicatedCount) of \(HumanFormat.count(leader.lastIndex.rawValue)) \
-        entries
-        """
-      )
+  /// Runs a change within the time that it is passed, and repeats it while nodes are catching up.
+  private func showingProgress(
+    of ids: [NodeID],
+    _ change: (Duration) async throws -> Void
+  ) async throws {
+    let monitor = CatchUpMonitor(ids, in: target, cluster)
+    let monitorTask = Task { await monitor.run() }
+    defer { monitorTask.cancel() }
+    let clock = cluster.clock
+    var deadline = deadline
+    while true {
+      do { return try await change(max(clock.now.duration(to: deadline), .zero)) } catch {
+        guard clock.now >= deadline, let stallTimeout,
+          let extended = await monitor.advancedAt?.advanced(by: stallTimeout), clock.now < extended
+        else { throw error }
+        deadline = extended
+      }
     }
   }
 }

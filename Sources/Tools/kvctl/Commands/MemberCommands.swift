@@ -18,9 +18,10 @@ enum MemberCommands {
       help: """
         Lists each member's role, pending role change, and priority.
 
-        The other subcommands wait up to --timeout (default: 60s) for their change to
-        complete. It continues if kvctl exits, and the command is safe to repeat. They
-        exit with 3 if the member doesn't exist, or 4 if the change was rejected.
+        The other subcommands wait for their change until --timeout, or by default until
+        60s have passed in which no node came closer to catching up. The change
+        continues if kvctl exits, and the command is safe to repeat. They exit with 3 if
+        the member doesn't exist, or 4 if the change was rejected.
         """,
       .remote(list)
     ),
@@ -109,8 +110,9 @@ enum MemberCommands {
     _ body: @escaping @Sendable (inout Arguments, MemberChange) async throws -> Report
   ) -> CLICommand.Action {
     .remote { arguments, target in
-      let timeout = arguments.has("timeout") ? target.configuration.timeout : .seconds(60)
-      let change = try await MemberChange(in: target, within: timeout)
+      let isDefault = !arguments.has("timeout")
+      let timeout = isDefault ? .seconds(60) : target.configuration.timeout
+      let change = try await MemberChange(in: target, within: timeout, extendsOnProgress: isDefault)
       do { return try await body(&arguments, change) } catch let error as RoostError {
         throw await change.diagnostic(for: error)
       }
