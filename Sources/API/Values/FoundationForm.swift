@@ -65,7 +65,7 @@ enum FoundationForm {
   private static func collection<Bytes: RangeReplaceableCollection>(
     _: Bytes.Type,
     of bytes: [UInt8]
-  ) -> Any? { (bytes as? [Bytes.Element]).map { Bytes($0) } }
+  ) -> Any? { sameValue(bytes, as: [Bytes.Element].self).map { Bytes($0) } }
 
   /// Returns the absolute string of a URL that is encoded as `relative` and an optional `base`.
   private static func absoluteURL(_ fields: JSON) -> String {

@@ -151,8 +151,7 @@ extension Optional: Storable where Wrapped: Storable {
 extension Array: Storable where Element: Codable & Storable {
   /// Appends the array as JSON, or as raw bytes if the element type is `UInt8`.
   public func encode(into bytes: inout [UInt8]) throws {
-    // An empty array of any type can be cast to `[UInt8]`, so check the element type.
-    if Element.self == UInt8.self, let rawBytes = self as? [UInt8] {
+    if let rawBytes = sameValue(self, as: [UInt8].self) {
       bytes += rawBytes
     } else {
       try TreeSlot.encode(self, into: &bytes)
@@ -161,13 +160,21 @@ extension Array: Storable where Element: Codable & Storable {
 
   /// Decodes an array from JSON, or from raw bytes if the element type is `UInt8`.
   public init(decoding bytes: [UInt8]) throws {
-    // An empty value is read as an empty array of any type.
-    if Element.self == UInt8.self || bytes.isEmpty, let rawBytes = bytes as? [Element] {
+    if let rawBytes = sameValue(bytes, as: Self.self) {
       self = rawBytes
+    } else if bytes.isEmpty {
+      self = []
     } else {
       try self.init(json: bytes)
     }
   }
+}
+
+/// Returns `value` if it has exactly the given type.
+///
+/// A cast that is written between two array types would convert each element instead.
+func sameValue<Value, Other>(_ value: Value, as _: Other.Type) -> Other? {
+  Value.self == Other.self ? value as? Other : nil
 }
 
 extension Dictionary: Storable where Key == String, Value: Codable & Storable {}

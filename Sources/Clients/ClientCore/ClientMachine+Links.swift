@@ -58,15 +58,14 @@ extension ClientMachine {
     endpoints[index].lastReceivedAt = now
     endpoints[index].clearTimeouts()
     do throws(WireError) {
-      if endpoints[index].partialFrame.isEmpty {
-        var input = bytes.extracting(...)
-        try processInput(&input, on: link, from: index, now: now, into: &effects)
-      } else {
-        var buffer = endpoints[index].partialFrame
-        endpoints[index].partialFrame = []
-        buffer.append(contentsOf: bytes)
-        var input = buffer.span
-        try processInput(&input, on: link, from: index, now: now, into: &effects)
+      var buffer = exchange(&endpoints[index].partialFrame, with: [])
+      buffer.append(contentsOf: bytes)
+      var input = buffer.span
+      try processInput(&input, from: index, now: now, into: &effects)
+      let remainingCount = input.count
+      if endpoints[index].link == link, remainingCount > 0 {
+        buffer.removeFirst(buffer.count - remainingCount)
+        endpoints[index].partialFrame = buffer
       }
     } catch {
       effects.closes.append(link)
@@ -81,10 +80,9 @@ extension ClientMachine {
 
   private func endpoint(of link: LinkID) -> Int? { endpoints.firstIndex { $0.link == link } }
 
-  /// Processes all complete frames and buffers any trailing partial frame.
+  /// Consumes all complete frames.
   private mutating func processInput(
     _ input: inout Span<UInt8>,
-    on link: LinkID,
     from index: Int,
     now: Instant,
     into effects: inout ClientEffects
@@ -106,9 +104,6 @@ extension ClientMachine {
         handleEvent(event, of: header.correlationID, now: now, into: &effects)
       default: throw .invalid("frame kind")
       }
-    }
-    if endpoints[index].link == link, !input.isEmpty {
-      endpoints[index].partialFrame = input.copied()
     }
   }
 
