@@ -24,7 +24,7 @@ public struct Key: Hashable, Sendable {
   /// - Parameter prefix: The prefix to remove.
   /// - Returns: The remainder of the key, or `nil` if the key doesn't start with `prefix`.
   public func dropping(_ prefix: Key) -> Key? {
-    hasPrefix(prefix) ? Key(bytes: Array(bytes.dropFirst(prefix.bytes.count))) : nil
+    hasPrefix(prefix) ? Key(bytes: Array(bytes[prefix.bytes.count...])) : nil
   }
 }
 
@@ -79,8 +79,14 @@ extension Key {
 
   /// Appends a slash and a number, zero-padded to 20 digits so that keys sort in numeric order.
   public static func / (left: Key, right: UInt64) -> Key {
-    let digits = "\(right)"
-    return left / Key(String(repeating: "0", count: digitCount - digits.utf8.count) + digits)
+    var bytes: [UInt8] = []
+    bytes.reserveCapacity(left.bytes.count + 1 + digitCount)
+    bytes += left.bytes
+    bytes.append(UInt8(ascii: "/"))
+    let digits = String(right).utf8
+    bytes += repeatElement(UInt8(ascii: "0"), count: digitCount - digits.count)
+    bytes += digits
+    return Key(bytes: bytes)
   }
 
   /// Appends a slash and a number, zero-padded to 20 digits so that keys sort in numeric order.

@@ -201,7 +201,7 @@ public final class ClusterClient: Sendable {
   }
 
   /// Returns the current session ID, or `nil` before the first write or after the session ends.
-  package func session() async -> UInt64? { await engine.session }
+  package func session() -> UInt64? { engine.session }
 
   /// Returns the current session ID, opening a session if necessary.
   package func openSession() async throws -> UInt64 {
@@ -209,7 +209,7 @@ public final class ClusterClient: Sendable {
       throw RoostError(.invalid, "this operation requires a session; set sessionLifetime")
     }
     while true {
-      if let session = await engine.session { return session }
+      if let session = engine.session { return session }
       // The first command opens the session, so send a no-op transaction.
       _ = try await run(.operation(.transaction(RoostWire.TransactionOperation(then: []))))
     }

@@ -49,7 +49,9 @@ struct CallTable: Sendable {
 
   /// Accesses the call with the given ID, which is `nil` once the call has been removed.
   subscript(id: CallID) -> PendingCall? {
-    get { slot(of: id).flatMap { slots[$0].call } }
+    _read {
+      if let slot = slot(of: id) { yield slots[slot].call } else { yield nil }
+    }
     _modify {
       if let slot = slot(of: id) {
         yield &slots[slot].call

@@ -17,7 +17,9 @@ package struct CallID: WireNumber {
 }
 
 /// The request that a call sends.
-package enum CallKind: Hashable, Sendable {
+///
+/// It is indirect so that copying a call retains one reference instead of every field.
+package indirect enum CallKind: Hashable, Sendable {
   /// A mutation, which is retried with the same request ID until it gets a reply.
   ///
   /// A queued `acquire` completes only when it leaves the lock's wait queue.

@@ -78,6 +78,8 @@ final class TestClientHost: ClientHost {
 
   func start(driving driver: any LoopDriver) { loop.start(driving: driver) }
 
+  func wakeUp() { loop.wakeUp() }
+
   func stop() { loop.stop() }
 
   func open(_ endpoint: Int, wakeClient _: @escaping @Sendable () -> Void) -> MemoryPipe? {

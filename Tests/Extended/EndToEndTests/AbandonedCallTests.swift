@@ -45,7 +45,7 @@ import Testing
     try await eventually { try await queue.count() == 0 }
     pool.cancel()
     try await eventually { try await other.admin.locks().isEmpty }
-    #expect(await client.session() == session)
+    #expect(client.session() == session)
   }
 
   private static func injectFault(into servers: Servers, _ counts: Counts) async throws {

@@ -35,7 +35,7 @@ import Testing
     let grant = try await cluster.acquire("l")
     try await cluster.admin.forceRelease("l")
     #expect(await cluster.loss(of: grant) == .forced)
-    let session = ClientSessionID(try #require(await cluster.session()))
+    let session = ClientSessionID(try #require(cluster.session()))
     await cluster.close()
     let calls = recorder.calls.withLock { $0 }
     #expect(
@@ -142,13 +142,42 @@ import Testing
   @Test func retriesCallInNewSessionAfterSessionCloses() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
-    let cluster = try servers.client()
+    // A task that the hook starts must not see the old session.
+    let client = Mutex<ClusterClient?>(nil)
+    let sessionsInHook = Mutex<[UInt64?]>([])
+    var configuration = servers.configuration()
+    configuration.hooks.event = { event in
+      guard case .sessionEnded = event, let cluster = client.withLock({ $0.take() }) else { return }
+      sessionsInHook.withLock { $0.append(cluster.session()) }
+    }
+    let cluster = try ClusterClient(configuration)
+    client.withLock { $0 = cluster }
     try await cluster.put("k", 1)
-    let session = try #require(await cluster.session())
+    let session = try #require(cluster.session())
     let wireClient = try WireClient(to: servers.endpoint(1))
     #expect(try wireClient.run(.closeSession, of: SessionID(session), 400) == .done)
     #expect(try await cluster.add(1, to: "k") == 2)
-    #expect(await cluster.session() != session)
+    #expect(cluster.session() != session)
+    #expect(sessionsInHook.withLock { $0 } == [nil])
+  }
+
+  /// A loop that retries a call would otherwise keep its actor from ever canceling it.
+  @Test(arguments: [false, true])
+  func refusedCallSuspendsItsCaller(isClosed: Bool) async throws {
+    actor Retrier {
+      private var didYield = false
+
+      func retry(on cluster: ClusterClient) async -> Bool {
+        Task { didYield = true }
+        for _ in 0..<100_000 where !didYield { _ = try? await cluster.get("k", as: Int.self) }
+        return didYield
+      }
+    }
+    let cluster = try ClusterClient(ClientConfiguration(endpoints: ["127.0.0.1:1"]))
+    if isClosed { await cluster.close() }
+    let task = Task { await Retrier().retry(on: cluster) }
+    if !isClosed { task.cancel() }
+    #expect(await task.value)
   }
 
   @Test func paginatesLeaseAndLockListings() async throws {
@@ -165,7 +194,7 @@ import Testing
       try await group.waitForAll()
     }
     try await cluster.put("mine", 1, expiration: .client)
-    let session = try #require(await cluster.session())
+    let session = try #require(cluster.session())
     func kvctlLines(_ arguments: String...) throws -> [String] {
       try Kvctl(arguments, endpoints: servers.endpoints).output.split(separator: "\n").map {
         String($0)

@@ -99,7 +99,7 @@ import Testing
 
     let client = try servers.client()
     _ = try await client.acquire("held")
-    let id = try #require(await client.session())
+    let id = try #require(client.session())
     try session.write([("a", "1")], to: "keys")
     try session.require("kvctl lease grant 1h > lease && echo \(id) > session && touch stop")
     try servers.join(2)

@@ -86,7 +86,7 @@ import Testing
     #expect(try Kvctl(["get", "k"], endpoints: endpoints).code == 3)
     let client = try servers.client()
     _ = try await client.acquire("mine")
-    let session = try #require(await client.session())
+    let session = try #require(client.session())
     #expect(
       try Kvctl(["session", "list"], endpoints: endpoints).output.hasSuffix("\t\(session)\n")
     )

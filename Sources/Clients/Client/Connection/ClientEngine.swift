@@ -23,6 +23,12 @@ actor ClientEngine: LoopDriver {
     var endpoint: Int?
   }
 
+  private struct Attempt {
+    let submission: CallMailbox.Submission
+    let deadline: Instant
+    var isRetry = false
+  }
+
   /// The client's own event loop, or `nil` if it runs on `host`.
   private nonisolated let loop: EventLoop?
   private nonisolated let host: (any ClientHost)?
@@ -33,7 +39,9 @@ actor ClientEngine: LoopDriver {
   /// The nodes to reach through memory pipes, or `nil` to use sockets.
   private let inProcessNodes: (any InProcessNodes)?
   private var pipes: [LinkID: (pipe: MemoryPipe, endpoint: Int)] = [:]
-  private var continuations: [CallID: CheckedContinuation<CallCompletion, Never>] = [:]
+  private nonisolated let mailbox = CallMailbox()
+  /// The calls that the state machine has started.
+  private var attempts: [CallID: Attempt] = [:]
   /// The effects produced during the current event loop turn.
   ///
   /// They are performed at the end of the turn so that writes to each connection are batched.
@@ -49,8 +57,8 @@ actor ClientEngine: LoopDriver {
   private var certificates: TLSCertificates?
   private let onEvent: (@Sendable (ClientHooks.Event) -> Void)?
   private var tokenFile: TokenFile?
-  /// The session most recently reported to `onEvent`.
-  private var lastReportedSession: UInt64?
+  /// The ID of the session as of the latest notice or result, or 0 if none was open.
+  private nonisolated let publishedSession = Atomic<UInt64>(0)
   private var isClosed = false
   /// Whether the client has started or finished closing.
   private var isClosing = false
@@ -114,47 +122,79 @@ actor ClientEngine: LoopDriver {
     loop?.stop()
   }
 
-  /// Submits a call and waits until it completes, times out, or is canceled.
-  func call(_ kind: CallKind, within timeout: Duration?) async -> CallCompletion {
-    let now = self.now
-    let deadline = timeout.map { now.advanced(by: max($0, .zero)) } ?? .distantFuture
-    let completion = await attempt(kind, until: deadline, now: now)
-    guard case .failed(let failure) = completion.result, failure.reason == .sessionEnded,
-      !failure.mayHaveExecuted, !isClosing
-    else { return completion }
-    // The session expired, for example while the process was suspended. The request wasn't
-    // executed, so it is safe to retry in a new session.
-    return await attempt(kind, until: deadline, now: self.now)
-  }
+  // MARK: Calls
 
-  private func attempt(
+  /// Submits a call and waits until it completes, times out, or is canceled.
+  ///
+  /// The caller stays on its own executor, because hopping to this actor and back would take more
+  /// time than the rest of the call.
+  nonisolated func call(
     _ kind: CallKind,
-    until deadline: Instant,
-    now: Instant
+    within timeout: Duration?,
+    isolation: isolated (any Actor)? = #isolation
   ) async -> CallCompletion {
-    guard !isClosed, !(isClosing && Self.takesWork(kind)) else { return .closed }
-    guard !Task.isCancelled else {
-      return CallCompletion(result: .failed(.init(reason: .cancelled, mayHaveExecuted: false)))
-    }
-    refreshToken(now: now)
-    let id = machine.call(kind, deadline: deadline, now: now, into: &effects)
+    let call = SubmittedCall(kind, timeout: timeout)
     return await withTaskCancellationHandler {
-      // Results are delivered at the end of a turn, so the continuation is registered in time.
-      await withCheckedContinuation { continuation in
-        // A task with an executor preference yields on its way here, so `close()` may have run.
-        guard !isClosed else { return continuation.resume(returning: .closed) }
-        continuations[id] = continuation
+      await withCheckedContinuation(isolation: isolation) { continuation in
+        if mailbox.submit(call, resuming: continuation) {
+          host?.wakeUp()
+          loop?.wakeUp()
+        } else {
+          // Let the caller suspend, or a loop that retries would never give up its thread.
+          supervisor.start { continuation.resume(returning: .closed) }
+        }
       }
     } onCancel: {
-      supervisor.start { await self.cancel(id) }
+      call.isCancelled.store(true, ordering: .sequentiallyConsistent)
+      supervisor.start { await self.cancel(call) }
     }
+  }
+
+  private func startSubmittedCalls(now: Instant) {
+    refreshToken(now: now)
+    for submission in mailbox.takeAll() {
+      let deadline = submission.call.timeout.map { now.advanced(by: max($0, .zero)) }
+      start(Attempt(submission: submission, deadline: deadline ?? .distantFuture), now: now)
+    }
+  }
+
+  private func start(_ attempt: Attempt, now: Instant) {
+    let (call, continuation) = attempt.submission
+    guard !(isClosing && Self.takesWork(call.kind)) else {
+      return continuation.resume(returning: .closed)
+    }
+    guard !call.isCancelled.load(ordering: .sequentiallyConsistent) else {
+      let failure = CallFailure(reason: .cancelled, mayHaveExecuted: false)
+      return continuation.resume(returning: CallCompletion(result: .failed(failure)))
+    }
+    let id = machine.call(call.kind, deadline: attempt.deadline, now: now, into: &effects)
+    call.id = id
+    attempts[id] = attempt
+  }
+
+  private func finish(_ id: CallID, with completion: CallCompletion) {
+    guard var attempt = attempts.removeValue(forKey: id) else { return }
+    if case .failed(let failure) = completion.result, failure.reason == .sessionEnded,
+      !failure.mayHaveExecuted, !isClosing, !attempt.isRetry
+    {
+      // The session expired, for example while the process was suspended. The request wasn't
+      // executed, so it is safe to retry in a new session.
+      attempt.isRetry = true
+      return start(attempt, now: self.now)
+    }
+    if case .command(.release(let release)) = attempt.submission.call.kind {
+      didRelease(release.token)
+    }
+    attempt.submission.continuation.resume(returning: completion)
   }
 
   private func refreshToken(now: Instant) {
     if let token = tokenFile?.reloadIfDue(now: now) { machine.authenticate(token, into: &effects) }
   }
 
-  private func cancel(_ id: CallID) { machine.cancel(id, now: self.now, into: &effects) }
+  private func cancel(_ call: SubmittedCall) {
+    if let id = call.id { machine.cancel(id, now: self.now, into: &effects) }
+  }
 
   /// Returns whether a call starts new work, unlike a lock that a running closure needs.
   private static func takesWork(_ kind: CallKind) -> Bool {
@@ -179,6 +219,7 @@ actor ClientEngine: LoopDriver {
     guard !isClosed else { return }
     isClosing = true
     isClosed = true
+    mailbox.close()
     machine.close(now: self.now, into: &effects)
     performEffects()
     dispatcher.finishAll()
@@ -200,7 +241,10 @@ actor ClientEngine: LoopDriver {
   // MARK: Notifications
 
   /// The current session ID, or `nil` if no session is open.
-  var session: UInt64? { machine.openSession?.rawValue }
+  nonisolated var session: UInt64? {
+    let session = publishedSession.load(ordering: .acquiring)
+    return session == 0 ? nil : session
+  }
 
   /// Returns the monotonic time until which a grant is known to be valid, or `nil` if it isn't
   /// held.
@@ -302,7 +346,7 @@ actor ClientEngine: LoopDriver {
     readPipes()
     openResolvedLinks()
     let now = self.now
-    refreshToken(now: now)
+    startSubmittedCalls(now: now)
     if now >= machine.nextDeadline { machine.tick(now: now, into: &effects) }
     performEffects()
     return lookups.values.reduce(machine.nextDeadline.nanoseconds) { min($0, $1.lookup.deadline) }
@@ -379,9 +423,8 @@ actor ClientEngine: LoopDriver {
 
   /// Performs pending effects until none remain, since performing an effect can produce more.
   private func performEffects() {
-    while !effects.isEmpty {
-      let batch = effects
-      effects = ClientEffects()
+    repeat {
+      let batch = exchange(&effects, with: ClientEffects())
       for link in batch.closes { close(link) }
       for connect in batch.connects { self.connect(connect.link, connect.endpoint) }
       for send in batch.sends {
@@ -392,22 +435,20 @@ actor ClientEngine: LoopDriver {
         links[send.link]?.stream.append { $0 += send.bytes }
         flush(send.link)
       }
-      for completedCall in batch.results {
-        let completion = CallCompletion(
-          result: completedCall.result,
-          sendCount: completedCall.sendCount,
-          endpoint: completedCall.endpoint
-        )
-        continuations.removeValue(forKey: completedCall.call)?.resume(returning: completion)
-      }
+      // A task that a notice or a result wakes may run at once, on another thread.
+      publishSession()
       for notice in batch.notices { handleNotice(notice) }
-    }
-    guard let onEvent, let session = machine.openSession?.rawValue, session != lastReportedSession
-    else {
-      return
-    }
-    lastReportedSession = session
-    onEvent(.sessionOpened(ClientSessionID(session)))
+      for (id, result, sendCount, endpoint) in batch.results {
+        finish(id, with: CallCompletion(result: result, sendCount: sendCount, endpoint: endpoint))
+      }
+    } while !effects.isEmpty
+  }
+
+  private func publishSession() {
+    let session = machine.openSession?.rawValue
+    guard session != self.session else { return }
+    publishedSession.store(session ?? 0, ordering: .releasing)
+    if let session { onEvent?(.sessionOpened(ClientSessionID(session))) }
   }
 
   private func handleNotice(_ notice: ClientNotice) {

@@ -10,5 +10,7 @@ package protocol ClientHost: InProcessNodes {
 
   /// Starts running the turns of `driver`, whose deadlines are on the host's clock.
   func start(driving driver: any LoopDriver)
+  /// Schedules a turn.
+  func wakeUp()
   func stop()
 }

@@ -130,9 +130,9 @@ extension ClusterClient {
     while shutdown.withLock({ $0.cleanupCount > 0 }), clock.now < deadline {
       try? await clock.sleep(for: .milliseconds(2))
     }
-    guard await engine.session != nil else { return }
+    guard engine.session != nil else { return }
     _ = await engine.call(.command(.closeSession), within: Self.closeTimeout)
-    guard await engine.session != nil else { return }
+    guard engine.session != nil else { return }
     let message = "failed to close the session, so it is left to expire"
     report(RoostError(.unreachable, message), during: "shutdown")
   }

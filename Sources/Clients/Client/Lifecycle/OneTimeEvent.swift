@@ -38,15 +38,21 @@ package final class OneTimeEvent: Sendable {
 
   /// Waits until the event has happened or the task is canceled.
   package func wait(isolation: isolated (any Actor)? = #isolation) async {
-    let wakeup = OneTimeEvent()
-    let id = addHandler(wakeup.signal)
-    defer { removeHandler(id) }
+    let id = state.withLock { state in
+      state.lastID += 1
+      return state.lastID
+    }
     await withTaskCancellationHandler {
       await withCheckedContinuation(isolation: isolation) { continuation in
-        wakeup.addHandler { continuation.resume() }
+        let isWaiting = state.withLock { state in
+          guard !state.hasHappened, !Task.isCancelled else { return false }
+          state.handlers[id] = { continuation.resume() }
+          return true
+        }
+        if !isWaiting { continuation.resume() }
       }
     } onCancel: {
-      wakeup.signal()
+      state.withLock { $0.handlers.removeValue(forKey: id) }?()
     }
   }
 

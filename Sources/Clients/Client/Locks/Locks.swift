@@ -233,7 +233,7 @@ extension Keyspace {
       guard let token = reply.grantedToken else { throw RoostError.unexpectedReply }
       // The session may have ended since the reply arrived. Recording the wrong session ID is
       // harmless in that case, because the grant is already invalid.
-      let session = await cluster.session()
+      let session = cluster.session()
       var names = targets.map { Key(bytes: $0.name) }
       if case .lock(.claimed(_, let key)) = reply { names = [Key(bytes: key)] }
       return Grant(locks: names, token: FencingToken(token), session: session)
@@ -324,25 +324,22 @@ extension ClusterClient {
       if lastReply == nil { didRemove = false }
     }
     if didRemove { grantKeys.stopTracking(grant) } else { removeKeysLater(of: grant) }
-    var result = Result<Bool, any Error>.success(false)
     if case .transaction(let reply)? = lastReply, reply.succeeded {
-      result = .success(true)
-    } else {
-      do {
-        _ = try await run(.release(Release(token: grant.token.rawValue)))
-        result = .success(true)
-      } catch {
-        if (error as? RoostError)?.code != .lockNotHeld { result = .failure(error) }
-      }
+      await engine.didRelease(grant.token.rawValue)
+      return true
     }
-    await engine.didRelease(grant.token.rawValue)
-    return try result.get()
+    do {
+      _ = try await run(.release(Release(token: grant.token.rawValue)))
+      return true
+    } catch let error as RoostError where error.code == .lockNotHeld {
+      return false
+    }
   }
 
   /// Deletes the keys of a released grant, except those that the client has written again.
   private func removeKeys(of grant: Grant, failureCount: Int = 0) async {
     for removal in grantKeys.removals(of: grant) where await remove(removal, of: grant) == nil {
-      guard !isClosing, await session() == grant.session else { break }
+      guard !isClosing, session() == grant.session else { break }
       return removeKeysLater(of: grant, failureCount: failureCount + 1)
     }
     grantKeys.stopTracking(grant)
@@ -360,7 +357,7 @@ extension ClusterClient {
   /// When the session ends, the cluster deletes the remaining keys itself.
   private func remove(_ operations: [Operation], of grant: Grant) async -> Reply? {
     let command = Command.operation(.transaction(TransactionOperation(then: operations)))
-    while await session() == grant.session {
+    while session() == grant.session {
       do {
         guard case .transaction(let reply) = try await send(.command(command), within: nil) else {
           break

@@ -74,7 +74,7 @@ struct LockWaitReporter {
   private func describeHolder() async -> (summary: String, detail: String)? {
     for name in names {
       guard let lock = try? await cluster.admin.lock(name) else { return nil }
-      let session = await cluster.session()
+      let session = cluster.session()
       // This client can be the holder already if the reply to its request is slow.
       guard let holder = lock.holders.first(where: { $0.request.session != session }) else {
         continue

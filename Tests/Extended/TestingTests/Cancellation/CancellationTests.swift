@@ -43,7 +43,7 @@ import Testing
         try await test.sleep(3)
         let leftovers = try await Self.leftovers(in: test)
         #expect(step > 0 && leftovers == [], "\(call.names)")
-        let isSameSession = await client.session() == session
+        let isSameSession = client.session() == session
         #expect(isSameSession, "the end of the session would hide what \(call.names) left behind")
       }
     }
