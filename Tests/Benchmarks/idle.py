@@ -26,7 +26,7 @@ SYSTEM, CLIENT_COUNT, SECONDS = sys.argv[1], int(sys.argv[2]), float(sys.argv[3]
 TTL_SECONDS, RENEWAL_SECONDS = 10, 10 / 3
 RATE = CLIENT_COUNT / RENEWAL_SECONDS
 WARMUP_SECONDS = 8
-KEEP_ALIVE = 17
+KEEP_ALIVE, BACKGROUND = 17, 1 << 63
 
 
 def renew_sessions(nodes, seconds):
@@ -43,7 +43,8 @@ def renew_sessions(nodes, seconds):
         session = sessions[number % CLIENT_COUNT]
         if number >= CLIENT_COUNT:
             assert session.connection.read_frame()[2][:2] == b"\0\0", "a renewal failed"
-        session.connection.send(Connection.REQUEST, struct.pack("<Q16xB", session.id, KEEP_ALIVE))
+        renewal = struct.pack("<Q8xQB", session.id, BACKGROUND, KEEP_ALIVE)
+        session.connection.send(Connection.REQUEST, renewal)
     assert time.monotonic() < end + 0.5, "the renewals fell behind"
 
 

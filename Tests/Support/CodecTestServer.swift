@@ -43,6 +43,7 @@ package struct CodecTestServer {
   package var clusterTimeLag = Duration.zero
   /// The consistency level of each read received so far.
   package private(set) var readLevels: [ReadLevel] = []
+  package private(set) var backgroundRenewalCount = 0
   package private(set) var isClosed = false
   /// The number of commands applied for this connection, including unsuccessful ones.
   package private(set) var requestCount = 0
@@ -311,6 +312,9 @@ package struct CodecTestServer {
 
   /// Replaces the placeholder ID of a frontend's write with a unique one.
   private mutating func assigningIdentity(to body: [UInt8]) -> [UInt8] {
+    if (try? Request(decodingAll: body))?.identity.backgroundSession != nil {
+      backgroundRenewalCount += 1
+    }
     let placeholder = RequestIdentity.node.encoded()
     guard body.starts(with: placeholder) else { return body }
     let expiry = ClusterTime(now.nanoseconds + 1_000_000_000)

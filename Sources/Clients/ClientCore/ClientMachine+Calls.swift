@@ -106,11 +106,10 @@ extension ClientMachine {
       byteCount = bytes.count - start - FrameHeader.byteCount
       guard byteCount <= Request.byteLimit else { return bytes.removeSubrange(start...) }
       bytes.endFrame(startedAt: start)
-      guard byteCount > PendingCall.largeByteCount,
-        case .session(let session, _, let firstIncomplete) = call.identity
+      guard byteCount > PendingCall.largeByteCount, case .session(let session, _, _) = call.identity
       else { return }
       // On a slow link, the regular renewals wait behind large requests, so one precedes each.
-      let renewal = Request(.session(session, .zero, firstIncomplete: firstIncomplete), .keepAlive)
+      let renewal = Request(.backgroundRenewal(in: session), .keepAlive)
       var frame: [UInt8] = []
       frame.appendFrame(.request, correlationID: 0) { renewal.encode(into: &$0) }
       bytes.insert(contentsOf: frame, at: start)
@@ -135,9 +134,11 @@ extension ClientMachine {
     now: Instant
   ) -> RequestIdentity {
     if calls[id]?.isIdempotent == true, case .open(let activeSession) = session {
-      // Idempotent commands don't need a sequence number.
-      let firstIncomplete = SequenceNumber(activeSession.window.firstIncomplete)
-      return .session(activeSession.id, .zero, firstIncomplete: firstIncomplete)
+      // Renewals don't need a sequence number, and no caller waits for those of the timers.
+      guard calls[id]?.purpose == .application else {
+        return .backgroundRenewal(in: activeSession.id)
+      }
+      return .session(activeSession.id, .zero, firstIncomplete: .zero)
     }
     let oneShot = OneShotID(random: &random)
     let remainingNanoseconds = calls[id]?.deadline.nanoseconds(since: now) ?? 0

@@ -135,7 +135,7 @@ public struct MembershipGroup<Member: Storable>: Sendable {
     let holder = try await space.cluster.admin.lock(Key(bytes: space.prefix.bytes + name.bytes))
       .holders.first
     // This session may be the holder, if the client is still cleaning up an earlier attempt.
-    if let holder, await holder.request.session != space.cluster.session() {
+    if let holder, holder.request.session != space.cluster.session() {
       throw NameInUse(name: name)
     }
     return try await space.acquire(.exclusive(name))

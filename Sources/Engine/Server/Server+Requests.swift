@@ -126,7 +126,7 @@ extension Server {
       trackSession(of: body, by: ticket.credential, on: id)
       return replica.handleRequest(body, from: ticket, now: now, into: &effects)
     }
-    guard isTranslated, session.rawValue == 1, sequence == .zero, !input.isEmpty else {
+    guard isTranslated, session == .node, sequence == .zero, !input.isEmpty else {
       return effects.reply(Failure(.sessionExpired), to: ticket)
     }
     submitInNodeSession(body, ticket)

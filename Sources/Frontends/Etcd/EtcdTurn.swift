@@ -100,6 +100,13 @@ import RoostWire
     output.appendWrite(command, correlationID: correlationID(step), retryTimeout: retryTimeout)
   }
 
+  /// Submits a renewal that may wait to share a log write.
+  mutating func submit(backgroundRenewal command: Command, step: Int) {
+    output.appendRequest(.request, correlationID: correlationID(step), retryTimeout: retryTimeout) {
+      Request(.backgroundRenewal(in: .node), command).encode(into: &$0)
+    }
+  }
+
   mutating func submit(_ request: AdminRequest, step: Int = 0) {
     output.appendRequest(.admin, correlationID: correlationID(step)) { request.encode(into: &$0) }
   }

@@ -54,11 +54,7 @@ import Testing
     _ = try harness.takeFrames()
     harness.advanceTime(Self.ttl / 3)
     let renewal = try harness.takeFrames()
-    #expect(
-      try Self.identities(in: renewal) == [
-        .session(SessionID(9), .zero, firstIncomplete: SequenceNumber(2))
-      ]
-    )
+    #expect(try Self.identities(in: renewal) == [.backgroundRenewal(in: SessionID(9))])
     harness.deliverReply(CallID(try #require(renewal.first).correlation), .done, on: link)
     #expect(harness.effects.results.count == 1, "internal session calls must not produce results")
   }

@@ -33,6 +33,22 @@ import Testing
     #expect(client.call(.keepLeaseAlive, field(1, integer: 7)).messages.count == 1)
   }
 
+  @Test mutating func onlyRenewalOnQuietStreamMayWait() {
+    client = GRPCClient()
+    client.server.run(.grantNamedLease(id: 7, ttl: 600_000))
+    let renewal = field(1, integer: 7)
+    let id = client.start(.keepLeaseAlive, [renewal], endsStream: false)
+    client.run()
+    for (milliseconds, count) in [(0, 0), (3000, 1), (1, 1), (100, 1), (500, 2)] {
+      client.server.advanceTime(.milliseconds(milliseconds))
+      client.send(renewal, on: id)
+      #expect(client.server.backgroundRenewalCount == count)
+    }
+    client.server.advanceTime(.seconds(3))
+    #expect(client.call(.keepLeaseAlive, renewal).messages.count == 1)
+    #expect(client.server.backgroundRenewalCount == 2 && client[id].messages.count == 6)
+  }
+
   @Test(.slow) mutating func unreadKeepAliveStreamStopsAcceptingRequests() {
     let requests = [[UInt8]](repeating: field(1, integer: 7), count: 14_000)
     let id = client.start(.keepLeaseAlive, requests, isReading: false)

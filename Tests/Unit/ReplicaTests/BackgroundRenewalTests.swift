@@ -27,7 +27,7 @@ import Testing
   }
 
   private mutating func renew(_ session: SessionID, through member: Int? = nil) -> ClientTicket {
-    let request = Request(.session(session, .zero, firstIncomplete: .zero), .keepAlive)
+    let request = Request(.backgroundRenewal(in: session), .keepAlive)
     return send(request.encoded(), to: member ?? leader)
   }
 
@@ -53,14 +53,28 @@ import Testing
     #expect(cluster.replicas[leader].consensus.lastIndex.rawValue == lastIndex.rawValue + 1)
   }
 
-  /// The session has a short TTL, is about to expire, or is renewed in a loop.
-  @Test(arguments: [(3000, 1000), (10_000, 9990), (10_000, 0)] as [(UInt64, Int)])
-  mutating func urgentRenewalDoesNotWait(ttl: UInt64, elapsed: Int) throws {
-    let session = try openSession(ttl: ttl)
-    _ = renew(session)
+  @Test(arguments: [
+    (false, 1000, true, true), (false, 1000, false, false), (false, 7500, true, false),
+    (true, 1000, true, true), (true, 1000, false, false), (true, 7500, true, false),
+  ])
+  mutating func renewalWaitsOnlyIfMarkedAndFarFromExpiry(
+    isLease: Bool,
+    elapsed: Int,
+    isMarked: Bool,
+    waits: Bool
+  ) throws {
+    let session = try openSession(ttl: isLease ? 60_000 : 10_000)
+    _ = cluster.perform(.grantNamedLease(id: 7, ttl: 60_000), at: leader)
+    _ = cluster.perform(.grantNamedLease(id: 8, ttl: 10_000), at: leader)
     cluster.run(for: .milliseconds(elapsed))
     write()
-    let ticket = renew(session)
-    #expect(cluster.replies[ticket] == .done)
+    let request = Request(
+      isMarked ? .backgroundRenewal(in: session) : .session(session, .zero, firstIncomplete: .zero),
+      isLease ? .renewLeases([7, 8]) : .keepAlive
+    )
+    let ticket = send(request.encoded(), to: leader)
+    #expect((cluster.replies[ticket] == nil) == waits)
+    cluster.run(for: .milliseconds(20))
+    #expect(cluster.replies[ticket] == (isLease ? .renewed([true, true]) : .done))
   }
 }

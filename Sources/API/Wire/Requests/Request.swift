@@ -5,7 +5,8 @@ package enum RequestIdentity: Hashable, Sendable {
   /// A sequence number within a session.
   ///
   /// `firstIncomplete` acknowledges the replies to all lower sequence numbers. Sequence number 0
-  /// bypasses deduplication, so only idempotent commands may use it.
+  /// bypasses deduplication, so only idempotent commands may use it. `firstIncomplete` then holds
+  /// only the flag of ``backgroundRenewal(in:)``.
   case session(SessionID, SequenceNumber, firstIncomplete: SequenceNumber)
   /// A random 128-bit ID for a sessionless request, valid until cluster time passes `expiry`.
   case oneShot(OneShotID, expiry: ClusterTime)
@@ -14,7 +15,26 @@ package enum RequestIdentity: Hashable, Sendable {
   ///
   /// The server replaces it with an ID from one of the node's own sessions, unless the command is
   /// safe to repeat.
-  package static let node = RequestIdentity.session(SessionID(1), .zero, firstIncomplete: .zero)
+  package static let node = RequestIdentity.session(.node, .zero, firstIncomplete: .zero)
+
+  /// The flag of a background renewal, in the field that sequence number 0 leaves unused.
+  private static let backgroundFlag: UInt64 = 1 << 63
+
+  /// Returns the ID of a renewal that no caller waits for, so that it may share a later log write.
+  package static func backgroundRenewal(in session: SessionID) -> RequestIdentity {
+    .session(session, .zero, firstIncomplete: SequenceNumber(backgroundFlag))
+  }
+
+  /// The session of a background renewal, or `nil` for any other request.
+  package var backgroundSession: SessionID? {
+    guard case .session(let session, .zero, let flags) = self else { return nil }
+    return flags.rawValue & Self.backgroundFlag == 0 ? nil : session
+  }
+}
+
+extension SessionID {
+  /// The placeholder for a session of the node that sends the request.
+  package static let node = SessionID(1)
 }
 
 /// A random 128-bit ID for a request without a session.
@@ -102,7 +122,8 @@ extension RequestIdentity: WireCodable {
 ///     offset  size  field
 ///     0       8     session           nonzero
 ///     8       8     sequence          starts at 1; 0 for an idempotent command
-///     16      8     first incomplete  at most `sequence`, unless `sequence` is 0
+///     16      8     first incomplete  at most `sequence`; if that is 0, the top bit marks a
+///                                     background renewal, and the others are ignored
 ///     24      ...   command
 ///
 /// Without a session:

@@ -128,7 +128,7 @@ actor ClientEngine: LoopDriver {
   ///
   /// The caller stays on its own executor, because hopping to this actor and back would take more
   /// time than the rest of the call.
-  nonisolated func call(
+  func call(
     _ kind: CallKind,
     within timeout: Duration?,
     isolation: isolated (any Actor)? = #isolation

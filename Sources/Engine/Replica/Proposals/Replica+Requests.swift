@@ -236,7 +236,7 @@ extension Replica {
     }
     if let failure = admit(header, bytes, of: sender.user) {
       respond(waiter, failure, into: &effects)
-    } else if header.isSmallRenewal, isBackgroundRenewal(header, bytes) {
+    } else if header.isSmallRenewal, canWait(header, bytes) {
       proposals.addBackgroundRenewal(header, bytes, of: sender, from: waiter)
     } else if features.level.machine > 0 {
       validateAndAdd(header, bytes, of: sender, from: waiter, into: &effects)
@@ -245,20 +245,15 @@ extension Replica {
     }
   }
 
-  /// Returns whether a request renews a session on a timer, long before the session would expire.
-  ///
-  /// If the last renewal was only just applied, the caller is renewing in a loop and waits for each
-  /// reply. Leases never qualify, because a loop over many of them looks like many timers.
-  private func isBackgroundRenewal(
-    _ header: RequestHeader,
-    _ request: borrowing Span<UInt8>
-  ) -> Bool {
-    guard header.kind == .keepAlive || header.kind == .keepAliveWithGrants else { return false }
+  /// Returns whether a renewal is marked as background, and renews nothing that expires soon.
+  private func canWait(_ header: RequestHeader, _ request: borrowing Span<UInt8>) -> Bool {
     var input = request.extracting(...)
-    guard case .session(let session, .zero, _)? = try? RequestIdentity(decoding: &input),
-      let (elapsed, remaining) = state.lifetime(of: session)
+    guard let session = (try? RequestIdentity(decoding: &input))?.backgroundSession,
+      let offset = header.commandOffset,
+      let renewal = try? Command(decodingAll: request.extracting(droppingFirst: offset)),
+      let remaining = state.timeToExpiry(renewedBy: renewal, in: session)
     else { return false }
-    return elapsed >= .milliseconds(100) && remaining >= .seconds(3)
+    return remaining >= .seconds(3)
   }
 
   /// Returns the first reason why the leader can't propose a request, or `nil` if it can.

@@ -14,13 +14,19 @@ extension ReplicatedState {
     sessions.liveSlot(of: id.rawValue, at: time.rawValue)
   }
 
-  /// Returns the estimated time since a session's last renewal and until its expiry, if it is live.
-  package func lifetime(of id: SessionID) -> (elapsed: Duration, remaining: Duration)? {
-    guard let slot = liveSession(id) else { return nil }
-    return sessions.withElement(slot) { session in
-      let remaining = Duration.nanoseconds(session.deadline) - .nanoseconds(estimatedTime.rawValue)
-      return (.nanoseconds(session.ttl) - remaining, remaining)
-    }
+  /// Returns the estimated time until the first session or lease that a command renews expires.
+  ///
+  /// The result is `nil` if the command renews nothing that is live.
+  package func timeToExpiry(renewedBy command: Command, in session: SessionID) -> Duration? {
+    let deadline: UInt64? =
+      switch command {
+      case .keepAlive, .keepAliveWithGrants:
+        liveSession(session).map { sessions.withElement($0) { $0.deadline } }
+      case .renewLeases(let ids):
+        ids.compactMap(liveLease).compactMap { leases[$0]?.deadline }.min()
+      default: nil
+      }
+    return deadline.map { .nanoseconds($0) - .nanoseconds(estimatedTime.rawValue) }
   }
 
   mutating func openSession(

@@ -119,12 +119,17 @@ struct LeaseListCall: EtcdCall {
 struct KeepAliveCall: EtcdCall {
   /// The number of cached TTLs at which the cache starts over.
   private static let cacheCapacity = 1 << 16
+  /// The time after a response from which a renewal is taken to come from a timer.
+  ///
+  /// A caller that waits for each response opens a new stream, or sends its next renewal at once.
+  private static let quietPeriod = Duration.milliseconds(250)
 
   /// The lease of each in-flight TTL lookup or renewal, keyed by step.
   private var pendingLeases: [Int: (id: UInt64, ttl: UInt64)] = [:]
   private var lastStep = 0
   /// The TTL of each lease in milliseconds, which is looked up before its first renewal.
   private var cachedTTLs: [UInt64: UInt64] = [:]
+  private var quietAt = Instant.distantFuture
   private var isHalfClosed = false
 
   var retainedByteCount: Int { 40 * (cachedTTLs.capacity + pendingLeases.capacity) }
@@ -137,6 +142,8 @@ struct KeepAliveCall: EtcdCall {
     let step = nextStep(for: id)
     if cachedTTLs[id] == nil {
       turn.submit(.lease(id, limit: 0), step: step)
+    } else if turn.context.now >= quietAt {
+      turn.submit(backgroundRenewal: .renewLeases([id]), step: step)
     } else {
       turn.submit(.renewLeases([id]), step: step)
     }
@@ -172,6 +179,7 @@ struct KeepAliveCall: EtcdCall {
   /// Reports a renewal with the lease's TTL in milliseconds, or `nil` if the lease doesn't exist.
   private mutating func respond(_ id: UInt64, ttl: UInt64?, _ turn: inout EtcdTurn) {
     if ttl == nil { cachedTTLs[id] = nil }
+    quietAt = turn.context.now.advanced(by: Self.quietPeriod)
     let header = turn.header()
     turn.send { LeaseCalls.encode(id, ttl: Int64((ttl ?? 0) / 1000), header, into: &$0) }
     if isHalfClosed, pendingLeases.isEmpty { turn.end() }

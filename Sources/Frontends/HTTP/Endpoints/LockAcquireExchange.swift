@@ -187,8 +187,7 @@ struct LockAcquireExchange: HTTPExchange {
       )
     }
     // If commits are slow, a poll ends at its first timer, so the renewal has to come first.
-    let identity = RequestIdentity.session(session, .zero, firstIncomplete: .zero)
-    turn.submit(.keepAlive, as: identity, step: Step.keepAlive.rawValue)
+    turn.submit(.keepAlive, as: .backgroundRenewal(in: session), step: Step.keepAlive.rawValue)
     guard turn.context.now < pollDeadline else {
       throw HTTPError(
         .stillWaiting,
