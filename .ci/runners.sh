@@ -15,7 +15,7 @@ build_release_and_tests() {
 
 # Builds the release programs, and links to them in a place that the readme stage doesn't hide.
 build_release() {
-  ./cluster.sh build kvsim
+  ./cluster.sh build kvsim kvbench
   ln -sfn "$(realpath "${ROOST_BIN_DIR:-.build/release}")" "$scratch/release"
 }
 

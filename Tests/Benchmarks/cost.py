@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
-"""Counts the leader's instructions per request, and compares them with cost-budget.json.
+"""Counts the instructions per request, and compares them with cost-budget.json.
 
 The leader of a two-node cluster runs under callgrind. This script runs one node at a time on a
 virtual clock (see lockstep.c), so the counts don't depend on the machine's speed or load. They
 include the event loop and the disk threads, but not the kernel or periodic work.
 
-Needs valgrind, clang, and the programs from `./cluster.sh build`. With ROOST_REWRITE=1, it saves
-the counts as the new budgets.
+The Swift client runs in real time, with one call in flight, so its counts vary a little.
+
+Needs valgrind, clang, and the programs from `./cluster.sh build kvbench`. With ROOST_REWRITE=1, it
+saves the counts as the new budgets.
 """
 
 import argparse
@@ -42,6 +44,14 @@ WORKLOADS = {
     "claim:1": (NativeClient, NativeClient.claim, 1),
     "redis-set:1": (RedisClient, RedisClient.set, 1),
 }
+# The calls of `kvbench calls`, and the lengths of two runs whose difference excludes the startup.
+CLIENT_WORKLOADS = {
+    "client-put": ("put", 100, 500),
+    "client-get": ("get", 100, 500),
+    "client-lock": ("lock", 100, 500),
+    "client-bytes": ("bytes", 2, 10),
+    "client-apply": ("apply", 100, 2100),
+}
 KEY_COUNT = 2048
 JOBS_IN_PROGRESS = 1000
 WARMUP_BATCHES, MEASURED_BATCHES = 4, 32
@@ -52,14 +62,12 @@ LEADER, FOLLOWER = 0, 1
 RUN, TICK, INSTRUMENT, DUMP = b"r", b"t", b"i", b"d"
 # Without these features, glibc uses the same string functions on every x86-64 processor.
 CPU_FEATURES = "AVX AVX2 AVX512F AVX_Fast_Unaligned_Load BMI2 ERMS FSRM SSSE3 SSE4_1 SSE4_2".split()
-CALLGRIND = [
-    "valgrind",
-    "--quiet",
-    "--tool=callgrind",
-    "--vgdb=no",
-    "--instr-atstart=no",
-    "--collect-atstart=no",
+ENVIRONMENT = [
+    "env",
+    "SWIFT_DETERMINISTIC_HASHING=1",
+    "GLIBC_TUNABLES=glibc.cpu.hwcaps=" + ",".join(f"-{name}" for name in CPU_FEATURES),
 ]
+CALLGRIND = ["valgrind", "--quiet", "--tool=callgrind", "--vgdb=no"]
 
 
 class Lockstep:
@@ -71,15 +79,10 @@ class Lockstep:
         subprocess.run(
             ["clang", "-O2", "-Wall", "-shared", "-fPIC", source, "-o", library], check=True
         )
-        features = ",".join(f"-{name}" for name in CPU_FEATURES)
-        wrapper = [
-            "env",
-            f"LD_PRELOAD={library}",
-            "SWIFT_DETERMINISTIC_HASHING=1",
-            f"GLIBC_TUNABLES=glibc.cpu.hwcaps={features}",
-        ]
+        wrapper = [*ENVIRONMENT, f"LD_PRELOAD={library}"]
         self.start(FOLLOWER, wrapper)
-        self.start(LEADER, [*wrapper, *CALLGRIND, f"--callgrind-out-file={nodes.home}/counts"])
+        wrapper += [*CALLGRIND, "--instr-atstart=no", "--collect-atstart=no"]
+        self.start(LEADER, [*wrapper, f"--callgrind-out-file={nodes.home}/counts"])
         # Node 1 wins the election, because it bootstraps the cluster and no message is late. Allow
         # three seconds for that, and for the leader to propose its settings.
         for _ in range(300):
@@ -155,8 +158,18 @@ def send_batches(client, operation, batch_size, batch_count):
         operation(client, [b"k%015d" % (number * 7919 % KEY_COUNT) for number in numbers])
 
 
-def measure(profile_directory):
-    """Returns the instructions per request of each workload."""
+def read_total(profile, name, profile_directory):
+    """Returns the instructions in a profile, and saves a copy of it if there is a directory."""
+    total = int(re.search(rb"^totals: (\d+)", profile.read_bytes(), re.MULTILINE)[1])
+    assert total > 0, f"callgrind counted nothing for {name}"
+    if profile_directory:
+        profile_directory.mkdir(parents=True, exist_ok=True)
+        shutil.copy(profile, profile_directory / f"{name.replace(':', '-')}.callgrind")
+    return total
+
+
+def measure_leader(profile_directory):
+    """Returns the leader's instructions per request of each workload."""
     counts = {}
     flags = ["--no-busy-poll", "--no-io-uring", "--segment-size", "16MiB"]
     with RoostCluster(2, flags, autostart=False) as nodes:
@@ -171,13 +184,29 @@ def measure(profile_directory):
             for batch_count in WARMUP_BATCHES, MEASURED_BATCHES:
                 send_batches(clients[kind], operation, batch_size, batch_count)
                 profile = lockstep.dump()
-            total = int(re.search(rb"^totals: (\d+)", profile.read_bytes(), re.MULTILINE)[1])
-            assert total > 0, f"callgrind counted nothing for {name}"
+            total = read_total(profile, name, profile_directory)
             counts[name] = round(total / (MEASURED_BATCHES * batch_size))
-            if profile_directory:
-                profile_directory.mkdir(parents=True, exist_ok=True)
-                shutil.copy(profile, profile_directory / f"{name.replace(':', '-')}.callgrind")
     return counts
+
+
+def measure_client(profile_directory):
+    """Returns the Swift client's instructions per call, including those of an embedded node."""
+    counts = {}
+    with RoostCluster(1, ["--no-busy-poll"]) as nodes:
+        profile = nodes.home / "counts"
+        kvbench = [*ENVIRONMENT, *CALLGRIND, f"--callgrind-out-file={profile}", BIN / "kvbench"]
+        for name, (call, few, many) in CLIENT_WORKLOADS.items():
+            totals = {}
+            for count in few, many:
+                target = nodes.home / f"embedded-{count}" if call == "apply" else nodes.endpoints[0]
+                subprocess.run([*kvbench, "calls", call, str(count), target], check=True)
+                totals[count] = read_total(profile, name, profile_directory)
+            counts[name] = round((totals[many] - totals[few]) / (many - few))
+    return counts
+
+
+def measure(profile_directory):
+    return measure_leader(profile_directory) | measure_client(profile_directory)
 
 
 def current_platform():
@@ -192,7 +221,7 @@ def compare(counts, budgets):
     exceeded = []
     print(f"{'workload':12} {'instructions':>12} {'budget':>9} {'change':>7}")
     for name, count in counts.items():
-        tolerance = 0.08 if WORKLOADS[name][2] == 1 else 0.05
+        tolerance = 0.15 if name in CLIENT_WORKLOADS else 0.08 if WORKLOADS[name][2] == 1 else 0.05
         change, note = count / budgets[name] - 1, ""
         if change > tolerance:
             exceeded.append(name)

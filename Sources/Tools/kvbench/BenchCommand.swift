@@ -8,6 +8,7 @@ enum BenchCommand {
     usage: kvbench WORKLOAD [OPTIONS]
            kvbench state [KEYS [PART ...]]
            kvbench client ENDPOINT SECONDS
+           kvbench calls CALL COUNT ENDPOINT|DIRECTORY
 
     Workloads run against a cluster and print their results as JSON Lines:
       put             Write random keys
@@ -26,6 +27,8 @@ enum BenchCommand {
 
     'state' measures the store without a cluster. Its parts are get, put, lock,
     and lease. 'client' measures puts and gets through the public Swift client.
+    'calls' repeats one of its calls: put, get, lock, bytes (a put and a get of
+    1 MB), or apply, which embeds a node in DIRECTORY.
     """
 
   /// Runs a subcommand and returns its exit code.
@@ -44,11 +47,13 @@ enum BenchCommand {
     } else if name == "client" {
       warnIfUnoptimized()
       try await ClientBenchmark.run(remainingArguments)
+    } else if name == "calls" {
+      try await ClientBenchmark.repeatCall(remainingArguments)
     } else if name == "state" {
       warnIfUnoptimized()
       try measureState(remainingArguments)
     } else {
-      let names = Workload.allCases.map(\.rawValue) + ["client", "state"]
+      let names = Workload.allCases.map(\.rawValue) + ["calls", "client", "state"]
       throw UsageError("unknown command '\(name)'\(Spelling.suggestion(for: name, among: names))")
     }
     return 0
