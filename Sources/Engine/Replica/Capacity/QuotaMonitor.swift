@@ -17,15 +17,30 @@ struct QuotaMonitor: Sendable {
   struct Decision: Equatable {
     /// The most data that every voter has room for, or 0 if that isn't known yet.
     var quota: UInt64
+    /// The voter with the lowest limit, which messages name as the reason for the quota.
     var member: NodeID
     /// Whether the usage has exceeded the quota ever since that was lowered.
     ///
     /// A store that merely filled up exceeds it too, by one command, so the usage can't tell.
     var isBelowUsage: Bool
-    /// The lowest figure among the other voters, or 0 if there is none.
+    /// The lowest limit among the other voters, or 0 if there is none.
     ///
     /// A later leader assumes it for each of them that hasn't reported.
     var nextQuota: UInt64
+  }
+
+  /// The quota that one voter allows.
+  private struct Limit: Comparable {
+    /// The order in which voters with equal limits are named as the reason for the quota.
+    enum Preference: Comparable { case alreadyNamed, hasReported, other }
+
+    let quota: UInt64
+    let preference: Preference
+    let member: NodeID
+
+    static func < (left: Limit, right: Limit) -> Bool {
+      (left.quota, left.preference, left.member) < (right.quota, right.preference, right.member)
+    }
   }
 
   private enum Level: Sendable { case normal, nearlyFull, full }
@@ -51,34 +66,25 @@ struct QuotaMonitor: Sendable {
 
   /// Returns the settings to propose, or `nil` if the current ones still apply.
   ///
-  /// The quota is the lowest figure among the voters. The last figure of a voter that is down still
+  /// The quota is the lowest limit among the voters. The last limit of a voter that is down still
   /// counts, so that it can come back, unless it was already too low for the data.
   func decide(_ voters: [Voter], current: Decision, usage: UInt64, now: Instant) -> Decision? {
-    let isSettled = leadingSince.map { now >= $0.advanced(by: Self.gracePeriod) } ?? false
-    var figures: [(quota: UInt64, rank: Int, member: NodeID)] = []
+    var limits: [Limit] = []
     for voter in voters {
-      let reported = min(voter.report?.supportedQuota ?? 0, ClusterSetting.supportedQuota.maxValue)
-      let assumed =
-        voter.id == current.member ? current.quota : max(current.quota, current.nextQuota)
-      // Ignore small changes, because some file systems report a total size that varies.
-      let similar = [current.quota, current.nextQuota].first {
-        reported.distance(from: $0) <= $0 / 64
-      }
-      let quota = reported == 0 ? assumed : similar ?? reported
-      let wasTooLow = usage > quota && (current.isBelowUsage || quota < current.quota)
-      guard quota > 0, voter.isAlive || !isSettled || !wasTooLow else { continue }
-      // Among equal figures, keep naming the same member, or else prefer one that has reported.
-      figures.append((quota, voter.id == current.member ? 0 : reported > 0 ? 1 : 2, voter.id))
+      let limit = Self.limit(of: voter, given: current)
+      guard limit.quota > 0 else { continue }
+      if isDown(voter, now: now), current.isReduced(to: limit.quota, below: usage) { continue }
+      limits.append(limit)
     }
-    figures.sort { $0 < $1 }
-    guard let (quota, _, member) = figures.first else { return nil }
-    let wasLowered = current.quota == 0 || quota < current.quota
-    let isBelowUsage = usage > quota && (current.isBelowUsage || wasLowered)
+    limits.sort()
+    guard let lowest = limits.first else { return nil }
+    // The first quota has no earlier one to be compared with, and counts as a reduction.
+    let isFirstQuotaTooLow = current.quota == 0 && lowest.quota < usage
     let decision = Decision(
-      quota: quota,
-      member: member,
-      isBelowUsage: isBelowUsage,
-      nextQuota: figures.dropFirst().first?.quota ?? 0
+      quota: lowest.quota,
+      member: lowest.member,
+      isBelowUsage: isFirstQuotaTooLow || current.isReduced(to: lowest.quota, below: usage),
+      nextQuota: limits.dropFirst().first?.quota ?? 0
     )
     return decision == current ? nil : decision
   }
@@ -105,6 +111,23 @@ struct QuotaMonitor: Sendable {
       : previous == .full ? "; resuming writes" : ""
     return "the store uses \(percentage)% of its quota (\(state.quotaSource))\(consequence)"
   }
+
+  /// Returns whether a voter is silent although this leader has had time to hear from it.
+  private func isDown(_ voter: Voter, now: Instant) -> Bool {
+    guard !voter.isAlive, let leadingSince else { return false }
+    return now >= leadingSince.advanced(by: Self.gracePeriod)
+  }
+
+  /// Returns the limit that a voter has reported, or else the one that earlier decisions imply.
+  private static func limit(of voter: Voter, given current: Decision) -> Limit {
+    let reported = min(voter.report?.supportedQuota ?? 0, ClusterSetting.supportedQuota.maxValue)
+    let hasReported = reported > 0
+    return Limit(
+      quota: hasReported ? current.stabilized(reported) : current.assumedQuota(of: voter.id),
+      preference: voter.id == current.member ? .alreadyNamed : hasReported ? .hasReported : .other,
+      member: voter.id
+    )
+  }
 }
 
 extension QuotaMonitor.Decision {
@@ -113,6 +136,23 @@ extension QuotaMonitor.Decision {
     member = NodeID(state.value(of: .quotaMember))
     isBelowUsage = state.value(of: .isQuotaBelowUsage) == 1
     nextQuota = state.value(of: .nextQuota)
+  }
+
+  /// Returns the limit to assume for a voter that hasn't reported, or 0 if there is none.
+  fileprivate func assumedQuota(of voter: NodeID) -> UInt64 {
+    voter == member ? quota : max(quota, nextQuota)
+  }
+
+  /// Returns `quota` or `nextQuota` if a reported limit is within 1/64 of it, or else that limit.
+  ///
+  /// Some file systems report a total size that varies, and each change would take a log entry.
+  fileprivate func stabilized(_ reported: UInt64) -> UInt64 {
+    [quota, nextQuota].first { reported.distance(from: $0) <= $0 / 64 } ?? reported
+  }
+
+  /// Returns whether the usage exceeds `newQuota` because of a reduction, now or earlier.
+  fileprivate func isReduced(to newQuota: UInt64, below usage: UInt64) -> Bool {
+    usage > newQuota && (newQuota < quota || isBelowUsage)
   }
 
   /// The payload of the entry that stores the decision.
