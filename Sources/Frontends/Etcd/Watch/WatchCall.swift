@@ -480,43 +480,67 @@ struct WatchCall: EtcdCall {
     if let compactRevision = encodedEvent.compactedBelow {
       return terminateWatch(internalID, compactRevision: compactRevision, &turn)
     }
+    // Take the watch out of the table, so that appending to its chunks doesn't copy them.
     guard var watch = watches.removeValue(forKey: internalID) else { return }
-    let revision = encodedEvent.revision
-    deliveredRevision = max(deliveredRevision, revision)
-    let changes = encodedEvent.changes
-    let wasPartial = watch.partial != nil
-    guard !watch.options.allowsFragments, wasPartial || encodedEvent.hasMore else {
-      // The client needs the last fragment of a revision even if that fragment is empty.
-      let needsEmpty = !encodedEvent.hasMore && (wasPartial || watch.options.notifiesProgress)
-      if !changes.isEmpty || needsEmpty {
-        var start = Self.responseStart(of: watch, at: revision, &turn)
-        start.append(field: 7, encodedEvent.hasMore)
-        turn.send(chunks: [start, changes])
-        watch.partial = encodedEvent.hasMore ? PartialRevision(revision: revision) : nil
-      }
-      watches[internalID] = watch
-      return
+    deliveredRevision = max(deliveredRevision, encodedEvent.revision)
+    let isWholeRevision = watch.partial == nil && !encodedEvent.hasMore
+    var assembled: PartialRevision?
+    if isWholeRevision || watch.options.allowsFragments {
+      Self.forward(encodedEvent, to: &watch, &turn)
+    } else {
+      assembled = assemble(encodedEvent, for: &watch, &turn)
     }
-    var partial = watch.partial.take() ?? PartialRevision(revision: revision)
-    partial.byteCount += changes.count
-    if turn.usesJSON {
-      partial.jsonByteCount += ResponseTranscoder.byteCount(ofEvents: changes)
-      turn.context.budget.charge(jsonBytes: changes.count)
-    }
-    partial.chunks?.append(changes)
-    if partial.chunks != nil { buffered.retain(encodedEvent) }
-    guard encodedEvent.hasMore else {
-      buffered.release(count: partial.chunks?.count ?? 0)
-      watches[internalID] = watch
-      return send(partial, to: watch, internalID, &turn)
-    }
-    if partial.chunks == nil || partial.byteCount > Self.revisionByteLimit
-      || turn.connectionByteCount >= Self.connectionByteLimit || turn.context.spareByteCount <= 0
-    {
-      buffered.release(count: partial.chunks.take()?.count ?? 0)
-    }
-    watch.partial = partial
     watches[internalID] = watch
+    if let assembled { send(assembled, to: watch, internalID, &turn) }
+  }
+
+  /// Sends an event as a message of its own, and records whether its revision continues.
+  private static func forward(
+    _ event: EncodedWatchEvent,
+    to watch: inout Watch,
+    _ turn: inout EtcdTurn
+  ) {
+    // An empty event can still end a revision that was split, or report progress.
+    let needsEmpty = !event.hasMore && (watch.partial != nil || watch.options.notifiesProgress)
+    guard !event.changes.isEmpty || needsEmpty else { return }
+    var start = responseStart(of: watch, at: event.revision, &turn)
+    start.append(field: 7, event.hasMore)
+    turn.send(chunks: [start, event.changes])
+    watch.partial = event.hasMore ? PartialRevision(revision: event.revision) : nil
+  }
+
+  /// Adds a fragment to the watch's revision, and returns that revision if it is now complete.
+  ///
+  /// If the fragments take too much memory, only their size is kept. A ``RevisionWriter`` then
+  /// reads the revision again.
+  private mutating func assemble(
+    _ fragment: EncodedWatchEvent,
+    for watch: inout Watch,
+    _ turn: inout EtcdTurn
+  ) -> PartialRevision? {
+    var partial = watch.partial.take() ?? PartialRevision(revision: fragment.revision)
+    partial.byteCount += fragment.changes.count
+    if turn.usesJSON {
+      partial.jsonByteCount += ResponseTranscoder.byteCount(ofEvents: fragment.changes)
+      turn.context.budget.charge(jsonBytes: fragment.changes.count)
+    }
+    if partial.chunks != nil {
+      partial.chunks?.append(fragment.changes)
+      buffered.retain(fragment)
+    }
+    guard fragment.hasMore else {
+      buffered.release(count: partial.chunks?.count ?? 0)
+      return partial
+    }
+    if !Self.canBuffer(partial, turn) { buffered.release(count: partial.chunks.take()?.count ?? 0) }
+    watch.partial = partial
+    return nil
+  }
+
+  /// Returns whether a revision, its connection, and the node are all within their memory limits.
+  private static func canBuffer(_ partial: PartialRevision, _ turn: borrowing EtcdTurn) -> Bool {
+    partial.byteCount <= revisionByteLimit && turn.connectionByteCount < connectionByteLimit
+      && turn.context.spareByteCount > 0
   }
 
   private static func responseStart(
