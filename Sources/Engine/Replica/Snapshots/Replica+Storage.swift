@@ -148,18 +148,24 @@ extension Replica {
     snapshotScheduler.isSaving ? .inProgress : isSnapshotDue ? .due : .notDue
   }
 
+  private var attachment: HeartbeatAttachment {
+    get { HeartbeatAttachment(rawValue: consensus.attachment) }
+    set { consensus.attachment = newValue.rawValue }
+  }
+
   /// The member that the leader allows to save a snapshot, or 0 if there is none.
   ///
-  /// The low byte of the heartbeats' attachment is its position in the membership, counting from 1.
-  /// A change of members can briefly designate another one, which is harmless.
+  /// After a membership change, the position can briefly name another member, which is harmless.
   private var snapshotWriter: NodeID {
     let members = consensus.membership.members
-    let position = Int(consensus.attachment & 0xFF) - 1
-    return members.indices.contains(position) ? members[position].id : .zero
+    guard let position = attachment.snapshotWriterPosition, position < members.count else {
+      return .zero
+    }
+    return members[position].id
   }
 
   /// The last index that every member has according to the leader, or 0 if it isn't known.
-  var replicatedIndex: LogIndex { LogIndex(consensus.attachment >> 8) }
+  var replicatedIndex: LogIndex { attachment.replicatedIndex }
 
   /// Chooses the member that may save a snapshot next, if this node is the leader.
   mutating func coordinateSnapshots(now: Instant) {
@@ -176,8 +182,10 @@ extension Replica {
       now: now
     )
     if writer == id, snapshotWriter != id { scheduleMaintenance() }
-    let position = consensus.membership.members.firstIndex { $0.id == writer } ?? -1
-    consensus.attachment = replicatedIndex.rawValue << 8 | UInt64(position + 1)
+    attachment = HeartbeatAttachment(
+      snapshotWriterPosition: consensus.membership.members.firstIndex { $0.id == writer },
+      replicatedIndex: replicatedIndex
+    )
   }
 
   /// Records that a snapshot is durable.
