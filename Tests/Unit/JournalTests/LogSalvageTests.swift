@@ -45,7 +45,10 @@ import Testing
         }
         node.append([], hardState: HardState(term: Term(9), vote: .zero))
         node.runUntilIdle()
-        try #expect(Self.unreportedErrors(in: disk, expected) == [], "\(damage), after a restart")
+        // If the cut log is at least as up to date as the lost one, it is the node's log again.
+        let needsRepair = node.recovered.lastPositionBeforeCorruption != nil
+        let log = needsRepair ? expected : node.recovered.entries
+        try #expect(Self.unreportedErrors(in: disk, log) == [], "\(damage), after a restart")
       }
     }
   }
@@ -87,7 +90,8 @@ import Testing
       )
       harness.runUntilIdle()
     }
-    harness.waitOneSecond()
+    // Only a later group shows that the last write was durable.
+    harness.append([], hardState: HardState(term: Term(8), vote: NodeID(1)))
     harness.runUntilIdle()
     return harness
   }
