@@ -134,7 +134,8 @@ extension Journal {
       space.isConserving || isDiskFull
       ? minByteCount : min(maxSegmentByteCount, max(minByteCount, 2 * active.byteCount))
     let recycledByteCount = recycledSegments.map(\.byteCount).max() ?? 0
-    // Leave some space for repacking, and for the segment that follows a torn tail.
+    // Unless a recycled file provides the space, leave some free for the output of a repack job,
+    // and for the new segment that startup must create if the log has a torn tail.
     return [byteCount, minByteCount].first {
       $0 <= recycledByteCount || $0 + minByteCount / 4 <= space.freeByteCount
     }

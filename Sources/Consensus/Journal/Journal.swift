@@ -11,10 +11,11 @@ package import RoostRaft
 
 /// A write-ahead log that stores a node's entries, term, and vote on a ``Disk``.
 ///
-/// Each turn submits its changes in one call to
-/// ``append(ticket:hardState:restartAfter:truncateFrom:entries:committed:)``, and ``poll()``
-/// reports the ticket once they are durable. Changes appended while the disk is busy are batched
-/// into the next write, which provides group commit without a timer.
+/// On each iteration of the event loop (a *turn*), the caller submits its changes in one call to
+/// ``append(ticket:hardState:restartAfter:truncateFrom:entries:committed:)`` and labels them with
+/// an increasing number, the *ticket*. ``poll()`` reports the ticket once the changes are durable.
+/// Changes appended while the disk is busy are batched into the next write, which provides group
+/// commit without a timer.
 ///
 /// The log consists of preallocated files called *segments*, in which no sector is written twice.
 /// A new segment is either zero-filled or recycled from an old segment, whose stale groups are

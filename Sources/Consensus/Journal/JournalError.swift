@@ -107,13 +107,16 @@ extension JournalError: CustomStringConvertible {
 
 /// A nonfatal problem detected during recovery.
 package enum RecoveryFinding: Equatable, Sendable {
-  /// The last write is incomplete, which is how a crash leaves one that wasn't acknowledged.
+  /// The last write is incomplete, as happens if the node crashes before acknowledging it.
   case tornTail(file: String, offset: Int, afterIndex: LogIndex)
   /// Acknowledged entries are corrupt, so the log was truncated and must be repaired by the leader.
   case corruptLog(Corruption, keptThrough: LogIndex, previousEnd: LogPosition)
   /// An earlier start truncated a corrupt log, which hasn't been repaired yet.
   case incompleteLog(last: LogIndex, previousEnd: LogPosition)
-  /// The newest segments are missing, which only quorum recovery tolerates.
+  /// The newest segments are missing.
+  ///
+  /// They may have held the latest vote, so this is an error in a normal startup. It is tolerated
+  /// only if the vote won't be used, as in quorum recovery (`kvd --force-new-cluster`).
   case missingTail(Corruption)
   /// A snapshot is corrupt, so the node falls back to an older one or needs one from the leader.
   case corruptSnapshot(Corruption)

@@ -17,7 +17,9 @@ package enum JournalEvent: Sendable {
   indirect case wroteChunk(SnapshotDescriptor, byteCount: Int)
   /// An incoming snapshot was completely received, verified, and installed.
   indirect case received(StoredSnapshot)
-  /// An incoming snapshot couldn't be written or, without an error, didn't match its descriptor.
+  /// An incoming snapshot couldn't be written or didn't match its descriptor.
+  ///
+  /// The error is `nil` if the snapshot didn't match.
   indirect case rejected(SnapshotDescriptor, DiskError?)
   /// The outcome of ``Journal/startLoading(into:)``, with the finished sink.
   indirect case loaded(SnapshotDescriptor, Result<any SnapshotSink, JournalError>)

@@ -5,7 +5,10 @@ import RoostRaft
 package struct JournalIdentity: Hashable, Sendable {
   /// The directory format version that this binary writes, and the newest that it can read.
   ///
-  /// Every start writes it, so a higher version must wait for a feature level to allow a rollback.
+  /// Every start rewrites the identity file with this version, and older binaries refuse to open a
+  /// directory with a newer one. A release that raises the version must therefore keep writing the
+  /// old one until the cluster's `FeatureLevel` has been raised. Otherwise, a node couldn't be
+  /// rolled back after a single start.
   package static let version: UInt32 = 1
 
   package let cluster: ClusterID

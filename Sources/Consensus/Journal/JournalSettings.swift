@@ -82,7 +82,8 @@ package struct JournalSettings: Equatable, Sendable {
     precondition(inFlightLimit ?? 1 > 0 && groupByteLimit > 0, "write limits must be positive")
     self.segmentByteCount = segmentByteCount
     initialSegmentByteCount = (requiredByteCount >> 20 + 1) << 20
-    // A group occupies at least two sectors.
+    // A group occupies at least two sectors, so `reuseLimit` segments hold at most 2^28 groups.
+    // That is within the distance of 2^29 over which `Sector.isTag(_:before:)` can order groups.
     reuseLimit = UInt64(min(1024, (1 << 28) * 2 * Sector.byteCount / segmentByteCount))
     self.blockSize = blockSize
     self.inFlightLimit = inFlightLimit

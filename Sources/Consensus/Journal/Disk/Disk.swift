@@ -107,7 +107,9 @@ package struct FileStatus: Sendable {
   package let byteCount: Int
   /// The file's identity, or `nil` if the file isn't in a data directory.
   package let identity: FileIdentity?
-  /// Whether log writes to this name go to another file, which had the name when it was opened.
+  /// Whether the file was replaced while the log writer had it open.
+  ///
+  /// Log writes then go to the old file, so the file that now has this name doesn't receive them.
   package let missesWrites: Bool
 
   package init(byteCount: Int, identity: FileIdentity?, missesWrites: Bool = false) {

@@ -9,7 +9,9 @@ package struct FileIdentity: Hashable, Sendable {
   package let inode: UInt64
   /// The creation time in nanoseconds since the Unix epoch, or 0 if unavailable.
   package let birthTime: UInt64
-  /// Whether the file system preserves inode numbers, which the identity file doesn't record.
+  /// Whether the file system preserves inode numbers.
+  ///
+  /// The identity file doesn't store this flag, so it is always `true` in a decoded value.
   private let hasStableInode: Bool
 
   package init(inode: UInt64, birthTime: UInt64, hasStableInode: Bool = true) {

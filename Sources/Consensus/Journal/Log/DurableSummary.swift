@@ -30,7 +30,10 @@ package struct DurableSummary: Hashable, Sendable {
 
   /// Merges a summary that the same node wrote later into this one.
   ///
-  /// If the two have different votes in one term, the first was in a torn write and was never sent.
+  /// A node sends at most one vote per term, and only after the vote is durable. If the two
+  /// summaries have different votes in one term, the earlier vote must have been in a torn write
+  /// and was never sent, so the later one replaces it.
+  ///
   /// The node may have acknowledged entries through `other.last`, so `lastPositionBeforeCorruption`
   /// is raised to at least that position.
   mutating func merge(_ other: DurableSummary) {

@@ -85,7 +85,9 @@ extension Journal {
     var next = SpareSegment(number: active.number + 1, byteCount: byteCount)
     spare = .preparing(next.number)
     let recycled = takeRecycled(for: next)
-    // Recovery expects a file without any header to have the same size as the previous segment.
+    // A reused file needs a placeholder header to mark its old groups as stale. A file whose size
+    // differs from the active segment's needs one to record that size, because recovery expects a
+    // file without any header to have the same size as the previous segment.
     if recycled?.originalNumber != nil || byteCount != active.byteCount {
       let originalNumber = recycled?.originalNumber ?? next.number
       next.reuse = SegmentHeader.ReuseInfo(originalNumber: originalNumber, isUnused: true)
@@ -107,8 +109,8 @@ extension Journal {
 
   /// Returns the placeholder header that a recycled segment has until its first group is written.
   ///
-  /// No stale group in the file has a number above `durableThrough`, because only durable segments
-  /// are recycled.
+  /// The header marks every group before `firstGroup` as stale. Only durable segments are recycled,
+  /// so `durableThrough + 1` is higher than the number of any group that is left in the file.
   private func unusedHeader(of segment: SpareSegment) -> SegmentHeader {
     SegmentHeader(
       blockSize: settings.blockSize,

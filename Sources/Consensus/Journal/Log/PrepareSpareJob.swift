@@ -1,7 +1,8 @@
 /// A job that creates the next segment, from a recycled file if one is available.
 ///
-/// A recycled file is verified first, and zero-filled if it is damaged. Recovery can't tell a
-/// corrupt stale sector from a lost write, so the damage would prevent the node from starting.
+/// A recycled file is verified first, and zero-filled if it is damaged. Recovery can't tell whether
+/// a corrupt sector is left over from the file's previous use or held the latest vote, so the
+/// damage would prevent the node from starting.
 struct PrepareSpareJob: DiskWork {
   /// The damage found in the recycled file, if any.
   private(set) var corruption: Corruption?

@@ -158,7 +158,8 @@ struct SegmentImage {
       guard let bit = CRC32C.flippedBit(causing: actual ^ stored, inByteCount: length) else {
         continue
       }
-      // The checksum precedes the content.
+      // `flippedBit` numbers the checksum's 32 bits after the bits that it covers, but a sector
+      // stores the checksum first, so rotate the position by 32.
       bytes.flipBit(8 * offset + (bit + 32) % (8 * Sector.byteCount))
       count += 1
     }

@@ -134,8 +134,9 @@ extension Journal {
   /// Returns the journal's initial state, positioned after the last recovered group.
   private static func startupState(after recovery: Recovery) -> StartupState {
     var summary = recovery.replay.summary
-    // Clamp the hint to the end of the log, because the next entries received at later indexes may
-    // not be the committed ones.
+    // The commit hint can be past the end of the log if recovery discarded entries. Clamp it,
+    // because the entries that this node next receives at those indexes may not be the committed
+    // ones, and the hint would mark them as committed.
     summary.commitHint = min(summary.commitHint, summary.last.index)
     var terms = recovery.replay.terms
     for entry in recovery.replay.entries { terms.append(entry.position) }

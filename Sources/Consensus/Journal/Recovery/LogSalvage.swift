@@ -10,7 +10,10 @@ package struct LogSalvage {
   package private(set) var lostRanges: [ClosedRange<LogIndex>] = []
   /// Whether an unknown number of entries may be missing at the end of the log.
   package private(set) var isTailDamaged = false
-  /// The index of the first returned entry that a damaged tail may have replaced, if there is one.
+  /// The index of the first returned entry that may be obsolete, or `nil` if there is none.
+  ///
+  /// If the end of the log is damaged, the unreadable records may have replaced any entry that
+  /// wasn't known to be committed.
   package private(set) var firstUncertainIndex: LogIndex?
   /// The number of flipped bits that were corrected.
   package private(set) var correctedBitCount = 0
@@ -61,7 +64,10 @@ package struct LogSalvage {
     if knownEnd > lastIndex { lostRanges.append(LogIndex(lastIndex.rawValue + 1)...knownEnd) }
   }
 
-  /// Returns whether the entries that a cut discarded were never acknowledged or were replaced.
+  /// Returns whether a cut is *settled*, which means that the entries it discarded aren't needed.
+  ///
+  /// Either the cut removed only a torn write, which was never acknowledged, or the log has since
+  /// regained the position that it had reached before the corruption.
   private func isSettled(_ cut: SegmentHeader, in segments: [SegmentFile]) -> Bool {
     let previousEnd = cut.summary.lastPositionBeforeCorruption
     guard previousEnd > .start else { return true }
@@ -91,7 +97,8 @@ package struct LogSalvage {
       return true
     }
     if let header = file.header, !isVoid(0) {
-      // The entries after a cut that isn't settled are still wanted.
+      // If this header records a cut that isn't settled, the entries that the cut discarded may
+      // have been acknowledged. Set `nextGroup` so that `skipGroups` doesn't drop them.
       if header.voidStart != nil, !cuts.contains(header) { nextGroup = header.firstGroup }
       skipGroups(before: header.firstGroup, endingAt: header.summary.last)
       recordEnd(header.summary)
@@ -108,7 +115,8 @@ package struct LogSalvage {
       guard kind == .header, case .complete(_, let bytes, let end) = image.group(first, at: offset),
         let records = try? group.decode(bytes)
       else {
-        // A group that was once durable can't have been torn.
+        // An incomplete group may be just a torn write. But if it records an unread group as
+        // durable, that group was completely written, so it must have been damaged afterward.
         if group.durableThrough >= nextGroup { isTailDamaged = true }
         guard isTailDamaged else { continue }
         skipGroups(before: group.number + 1, endingAt: group.summary.last)
@@ -127,8 +135,10 @@ package struct LogSalvage {
 
   /// Drops the entries that any unread groups before `group` may have replaced.
   ///
-  /// `end` is the end of the log at some point after those groups. By the Log Matching property,
-  /// that log still had each earlier entry of the same term, and all entries before it.
+  /// `end` is the end of the log at some point after those groups. An entry that has the same term
+  /// as `end` and no higher index came from the same leader, so it was still in the log at that
+  /// point. By the Log Matching property, so were all entries before it. Only those entries are
+  /// kept.
   private mutating func skipGroups(before group: UInt64, endingAt end: LogPosition) {
     guard group != nextGroup else { return }
     nextGroup = group
@@ -155,7 +165,8 @@ package struct LogSalvage {
         case .reset(let position): LogIndex(position.index.rawValue + 1)
         }
       while let last = uncommitted.last, last.index >= firstReplaced { uncommitted.removeLast() }
-      // A snapshot that doesn't continue the log replaces entries that may never have committed.
+      // A reset record replaces the log with a snapshot. Unless the uncommitted entries lead up to
+      // the snapshot's position, they may never have been committed, so drop them.
       if case .reset(let position) = record, uncommitted.last?.position != position {
         uncommitted = []
       }

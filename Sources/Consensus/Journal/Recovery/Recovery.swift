@@ -10,8 +10,9 @@ import RoostRaft
 ///   is neither is corrupt.
 /// - Each group records which groups were durable when it was written. If one of those is missing,
 ///   the log is corrupt.
-/// - A torn write only adds groups with new numbers. If an earlier truncation's header or a reused
-///   number follows the end of the log, the log is corrupt.
+/// - A torn write only adds groups with new numbers. If the end of the log is followed by a group
+///   number that was already used, or by a segment header in which an earlier recovery truncated
+///   the log, then replay stopped too early and the log is corrupt.
 /// - Anything else is truncated as a torn tail. An acknowledged group looks the same if one of its
 ///   sectors turned to zeros, and no other group was written after it became durable.
 ///
@@ -215,8 +216,8 @@ struct Recovery {
 
   /// The full segments that can be repacked, oldest first.
   ///
-  /// Segments affected by a truncation are excluded, because repacking would invalidate the
-  /// recorded truncation offset.
+  /// Segments that an earlier cut made wholly or partly void are excluded. A cut is recorded as a
+  /// file offset, which repacking would invalidate by moving the groups.
   var repackCandidates: [Journal.RepackCandidate] {
     zip(segments, segments.dropFirst()).compactMap { file, next in
       guard next.number <= end.segment, let header = file.header, let nextHeader = next.header,
@@ -273,7 +274,10 @@ struct Recovery {
 
   /// Whether the applied entries are invalid, so recovery must run again without applying any.
   ///
-  /// This happens if a snapshot from another node is missing, or if a truncation was undone.
+  /// This happens if a snapshot from another node is missing: replay then starts at an earlier
+  /// point, and applies entries before it reaches the record that replaced them with that snapshot.
+  /// It also happens if a cut was revoked, because the entries were applied from the replay that
+  /// still honored the cut.
   var mustReloadSnapshot: Bool {
     replay.hasTruncatedAppliedEntries || revokesCutsFrom != nil && appliedLog != nil
   }
@@ -499,7 +503,8 @@ extension Recovery {
     {
       evidence.hasContent = true
       if header.voidStart != nil {
-        // The truncation may have discarded the groups with the latest vote.
+        // This header records a cut. The groups with the latest vote may be in the void range,
+        // which the scan skips, so merge the copy of that vote in the header's summary.
         evidence.summary.merge(header.summary)
         let name = FileName.segment(end.segment)
         let reason = "the log ends before the cut that \(file.name) records"
@@ -570,9 +575,11 @@ struct Evidence {
     lastCorruptOffset = max(lastCorruptOffset, location)
   }
 
-  /// Records that intact data doesn't continue the log.
+  /// Records that part of the log is missing before an intact group or segment header.
   ///
-  /// The loss precedes that data, so it can't hide the latest vote.
+  /// The intact data was written later and has its own summary, so the missing part can't hide the
+  /// latest vote. The gap is recorded at the lowest offset so that it doesn't raise
+  /// `lastCorruptOffset`, which decides whether a vote may have been lost.
   mutating func addGap(_ corruption: Corruption) {
     add(corruption, at: LogOffset(segment: 0, offset: 0))
   }

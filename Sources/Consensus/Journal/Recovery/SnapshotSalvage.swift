@@ -13,7 +13,9 @@ package struct SnapshotSalvage {
     package let offset: Int
     fileprivate let number: Int
     fileprivate let length: Int
-    /// The flipped bit of its content or, past the content's end, of its checksum.
+    /// The position of the flipped bit, or `nil` if the chunk is intact.
+    ///
+    /// Positions from `8 * length` upward are in the stored checksum rather than in the content.
     fileprivate let flippedBit: Int?
     fileprivate let syndrome: UInt32
   }
@@ -63,7 +65,9 @@ package struct SnapshotSalvage {
     validChunks.count { $0.flippedBit != nil } + (isHeaderCorrected ? 1 : 0)
   }
 
-  /// Reads a chunk's corrected content, or returns `nil` if it no longer reads as it did.
+  /// Reads a chunk again and returns its corrected content.
+  ///
+  /// Returns `nil` if the read fails or its checksum result differs from that of the first read.
   package func read(_ chunk: Chunk) -> [UInt8]? {
     guard let stored = try? layout.read(chunk: chunk.number, length: chunk.length, from: files),
       stored.syndrome == chunk.syndrome
@@ -76,7 +80,8 @@ package struct SnapshotSalvage {
   /// Returns a chunk, or `nil` if it is unreadable or has more damage than one flipped bit.
   private func salvage(chunk number: Int) -> Chunk? {
     var length = layout.length(ofChunk: number)
-    // The file size is misleading if the footer was cut off.
+    // The last chunk's length is derived from the file size, which gives the wrong result if the
+    // footer was cut off. Prefer the stored length if the checksum confirms it.
     if let stored = try? layout.storedLength(at: layout.offset(ofChunk: number), in: files),
       stored != length, stored <= layout.chunkByteCount,
       layout.isIntact(chunk: number, length: stored, in: files)
@@ -113,7 +118,10 @@ extension SnapshotLayout {
   /// The largest header size to try if the header is unreadable.
   private static let maxGuessedHeaderByteCount = 4096
 
-  /// Determines the layout without trusting damaged fields, and searches if `headerEnd` is `nil`.
+  /// Determines the offset of the first chunk and the chunk size in a file that may be damaged.
+  ///
+  /// A stored length is used only if a chunk's checksum confirms it. `headerEnd` is `nil` if the
+  /// header is unreadable, in which case each offset up to `maxGuessedHeaderByteCount` is tried.
   fileprivate mutating func findChunks(startingAt headerEnd: Int?, in files: any ReadableFiles) {
     let stride = SnapshotFormat.chunkLimit + SnapshotFormat.chunkOverhead
     for candidate in (headerEnd ?? start)...(headerEnd ?? Self.maxGuessedHeaderByteCount) {

@@ -39,8 +39,9 @@ extension Journal {
   private func retireDamagedSegment(_ number: UInt64) -> LogIndex? {
     let position = snapshots.newest?.header.metadata.position ?? .start
     let nextStart = segments.lazy.filter { $0.number > number }.map(\.previousIndex).min()
-    // Recovery needs a later segment to start from. After a truncation, an idle log may never
-    // reach the index at which the existing ones start.
+    // The segment can be retired only once a snapshot reaches the index at which a later segment
+    // starts, so that recovery can start there. Switch to a new segment if there is no later one,
+    // or if a truncation has left the log short of that index, which an idle log may never reach.
     guard let nextStart, nextStart <= max(summary.last.index, position.index) else {
       scrubber.segmentToAbandon = active.number
       // A segment is started by its first write, so force one.
@@ -62,9 +63,11 @@ extension Journal {
     discard(FileName.segment(number))
   }
 
-  /// Starts replacing the identity file, so that no earlier copy matches it.
+  /// Starts replacing the identity file, so that earlier copies of the directory can be detected.
   ///
-  /// Otherwise, a copy that overwrites the files in place would pass for the original.
+  /// The file records its own inode number and birth time. Copying an old directory over this one
+  /// in place changes neither value, so the copy would pass for the original. Once the file has
+  /// been replaced, the values recorded in an earlier copy no longer match it.
   package func rewriteIdentityFile() {
     guard failure == nil, isCheckable(.identity) else { return }
     let contents = IdentityFile(owner: identity, incarnation: scrubber.incarnation)

@@ -72,7 +72,8 @@ extension Journal {
   }
 
   func didVerify(_ completion: DiskCompletion) {
-    // Waiting for the next call to `scrub` would read small files far below the rate.
+    // Start the next job now. With only one job per call to `scrub`, a series of small files would
+    // be read far more slowly than `scrubRate` allows.
     defer { startNextVerification() }
     let verification = scrubber.verification.take()
     guard let job = completion.work as? VerifyFileJob else { return }

@@ -60,7 +60,9 @@ extension Journal {
     switch purpose {
     case .identity: return [.identity]
     case .marker: return markers.map { .marker($0) }
-    // The file was a spare before it became a segment, and may be one again once it is retired.
+    // The scrubber may still have the status that this file had as a spare, before it became a
+    // segment. Once retired, the file is a spare again, and that status would make the repacked
+    // file look as if it had been replaced.
     case .repack(let number): return [.segment(number), .spare(number)]
     case .install(let snapshot): return [.snapshot(snapshot.header.index)]
     case .save(let index): return [.snapshot(index)]

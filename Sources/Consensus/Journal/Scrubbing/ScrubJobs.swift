@@ -79,7 +79,8 @@ struct VerifyFileJob: DiskWork {
     snapshot = journal.snapshots.newest
     switch file {
     case .marker: return nil
-    // Other recycled files are verified when they are reused.
+    // Verify only the spare that becomes the next segment. The files in `recycledSegments` are
+    // verified by `PrepareSpareJob` when they are reused.
     case .spare(let number):
       guard case .ready(let spare) = journal.spare, spare.number == number else { return nil }
       includeUnusedSpace(0..<spare.byteCount, of: spare.reuse?.originalNumber ?? number)
@@ -103,10 +104,10 @@ struct VerifyFileJob: DiskWork {
     )
   }
 
-  /// Whether the file is a snapshot.
+  /// Whether the job is long-running, which is the case only for a snapshot.
   ///
-  /// A read of the active segment can hold a file lock that log writes need, so segments must not
-  /// be read on a thread that the scheduler may starve.
+  /// Long-running jobs use a low-priority thread, which the scheduler may starve. Segments must not
+  /// be read there, because a read of the active segment can hold a file lock that log writes need.
   var isLongRunning: Bool { if case .snapshot = file { true } else { false } }
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {

@@ -6,7 +6,10 @@ package struct SnapshotFileHeader: Hashable, Sendable {
   package let metadata: SnapshotMetadata
   /// The hash of the state after the last entry.
   package let stateHash: UInt64
-  /// The number of restores that the state has been through, in case a salvage loses its own copy.
+  /// The number of restores that the state has been through.
+  ///
+  /// The encoded state also contains the epoch. This copy lets a salvage recover it if that part of
+  /// the file is damaged.
   package let epoch: UInt64
 
   package init(metadata: SnapshotMetadata, stateHash: UInt64, epoch: UInt64 = 0) {

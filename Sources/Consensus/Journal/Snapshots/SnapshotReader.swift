@@ -34,7 +34,8 @@ package struct SnapshotReader: Sendable {
       throw layout.corruption(at: 0, "snapshot index does not match the file name")
     }
     layout.start = bytes.count
-    // A wrong length fails the first chunk's checksum.
+    // All chunks except the last have the same size, so take it from the first chunk. That length
+    // isn't verified yet, but if it is corrupt, the first chunk fails verification when it is read.
     let length = try layout.storedLength(at: layout.start, in: files)
     layout.chunkByteCount = min(length, SnapshotFormat.chunkLimit)
     self.layout = layout
