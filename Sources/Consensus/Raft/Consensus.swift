@@ -40,7 +40,9 @@ package struct Consensus: Hashable, Sendable {
   /// The term in which `lastLeaderTime` was received.
   var lastLeaderTimeTerm: Term
   var electionDeadline: Instant
-  /// The time of the next pre-vote for a failure hint, or `nil` if there is no hint.
+  /// The time of the next early pre-vote, or `nil` if the leader isn't suspected of having exited.
+  ///
+  /// See ``suspectFailure(of:now:)``.
   var earlyPreVoteTime: Instant?
   var recentDelay = RecentDelay()
   /// The time until which the election and CheckQuorum timers can't fire after a long pause.
@@ -50,7 +52,10 @@ package struct Consensus: Hashable, Sendable {
   var random: SplitMix64
   /// The log's feature level, which a member must support before it can be promoted to voter.
   package var minFeatureLevel: UInt32 = 0
-  /// Whether cluster time stands still while this node leads, because it can't renew any lease.
+  /// Whether cluster time stands still while this node is the leader.
+  ///
+  /// The driver sets this while it refuses to apply an entry that may have crashed the process.
+  /// Renewals are rejected during that time, so sessions and leases would otherwise expire.
   package var isClockPaused = false
   /// Whether the caller is loading a snapshot, which keeps this node from campaigning.
   package var isLoadingState = false
@@ -135,8 +140,9 @@ extension Consensus {
 
   /// Whether this node is the leader of the current term.
   ///
-  /// Testing or unwrapping `leaderState` copies it, and the next mutation of a copied array copies
-  /// that too. Hot paths therefore read single fields through optional chaining.
+  /// Comparing `leaderState` with `nil` or unwrapping it copies the struct. While that copy exists,
+  /// mutating one of its arrays triggers a copy-on-write. Hot paths therefore read single fields
+  /// through optional chaining.
   package var isLeader: Bool { leaderState?.noOpIndex ?? .zero > .zero }
 
   /// Whether this node is the leader and has committed an entry in its term, so its commit index is

@@ -2,10 +2,12 @@
 package struct RaftConfiguration: Hashable, Sendable {
   /// The interval between heartbeats.
   package var heartbeatInterval: Duration = .milliseconds(50)
-  /// The election timeout, up to the time after which a silent member counts as unresponsive.
+  /// The range from the minimum election timeout to the time after which a silent member counts as
+  /// unresponsive.
   ///
-  /// An election timer adds a random quarter of the lower bound at most. That is enough to avoid
-  /// split votes, because pre-votes break ties.
+  /// An election timer doesn't use the whole range. It runs for the lower bound plus a random extra
+  /// of up to a quarter of that bound. This is enough to avoid split votes, because if two nodes
+  /// start a pre-vote together, the one with the higher ID yields.
   package var electionTimeout: ClosedRange<Duration> = .milliseconds(300) ... .milliseconds(600)
   /// Whether ``electionTimeout`` grows with the round trip between the voters.
   package var adaptsElectionTimeout = true

@@ -23,7 +23,7 @@ struct LeaderState: Hashable, Sendable {
   var transfer: LeadershipTransfer?
   /// The local write being monitored for stalls, or `nil` if all entries are durable.
   var localWrite: LocalWrite?
-  /// The driver's value for heartbeats.
+  /// The value to send in ``Heartbeat/attachment``.
   var attachment: UInt64 = 0
   /// The higher-priority voter that could take over, and the time it became eligible.
   var preferred: PreferredNode?
@@ -87,7 +87,8 @@ struct PendingRead: Hashable, Sendable {
 struct LocalWrite: Hashable, Sendable {
   let last: LogIndex
   private(set) var startedAt: Instant
-  /// The time at which the followers were observed to have overtaken the local disk.
+  /// The time at which the leader first saw that the followers had committed this write, or could
+  /// have but for the leader's disk, or `nil` if that hasn't happened.
   var overtakenAt: Instant?
 
   /// Restarts the measurement after a process pause, during which the write may have completed.
@@ -97,8 +98,9 @@ struct LocalWrite: Hashable, Sendable {
   ///
   /// The elapsed time must be at least `minDuration`, and at least five times what the followers
   /// needed to store the same entries. The second condition avoids repeated leadership transfers
-  /// when all disks are slow or the nodes share a disk. It adds at most ten times `minDuration`,
-  /// because a slow link also delays the followers.
+  /// when all disks are slow or the nodes share a disk. However, it never requires more than the
+  /// followers' time plus ten times `minDuration`, because their time may reflect a slow link
+  /// rather than slow disks.
   func isStalled(_ now: Instant, for minDuration: Duration) -> Bool {
     guard let overtakenAt else { return false }
     let followerLatency = overtakenAt.nanoseconds(since: startedAt)
@@ -153,7 +155,7 @@ struct FollowerState: Hashable, Sendable {
   var verifiedIndex: LogIndex
   /// The last index acknowledged to the leader as durable.
   var acknowledgedIndex: LogIndex = .zero
-  /// Whether the last contact was a part of a message.
+  /// Whether the last data from the leader belonged to a message that hasn't fully arrived.
   var isMidMessage = false
   /// The time until which the link to the leader counts as saturated.
   var congestedUntil = Instant(nanoseconds: 0)
@@ -161,7 +163,7 @@ struct FollowerState: Hashable, Sendable {
   var nextPartialAck = Instant(nanoseconds: 0)
   /// The latest heartbeat round received from the leader.
   var round: UInt64 = 0
-  /// The driver's value in the last heartbeat.
+  /// The ``Heartbeat/attachment`` of the last heartbeat received.
   var attachment: UInt64 = 0
   /// The reads waiting for the leader's reply, in sequence order.
   var reads: [ForwardedRead] = []

@@ -223,9 +223,11 @@ extension Consensus {
     checkInvariants()
   }
 
-  /// Steps down, and doesn't campaign until this node's report shows that its state is repaired.
+  /// Steps down because this node's applied state is wrong and must be replaced with a snapshot.
   ///
-  /// The driver must not wait for its next report, because a message could start an election first.
+  /// The node doesn't campaign until its report shows that the state is repaired. The driver must
+  /// call this method as soon as it detects the divergence. If it waited for its next call to
+  /// ``updateReport(_:into:)``, a message such as `timeoutNow` could start an election first.
   package mutating func didDiverge(
     minRepairIndex: LogIndex,
     now: Instant,

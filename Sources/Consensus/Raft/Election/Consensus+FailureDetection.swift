@@ -1,7 +1,8 @@
 package import RoostBase
 
-// Adjustments to the election timeout. A failure hint shortens it, and a slow network or scheduling
-// delays on this host lengthen it. They affect only when an election starts, and never safety.
+// Adjustments to the election timeout. A *failure hint*, which is the driver's guess that a
+// member's process has exited, shortens the timeout. A slow network or scheduling delays on this
+// host lengthen it. The adjustments affect only when an election starts, and never safety.
 
 extension Consensus {
   // MARK: Failure hints
@@ -88,7 +89,8 @@ extension Consensus {
 
   /// Handles progress of any slow transfer to or from the leader, which may delay its heartbeats.
   ///
-  /// This isn't contact, because the other node may no longer be the leader.
+  /// Unlike a message from the leader, this doesn't reset the election timer, because moving bytes
+  /// doesn't show that the other node is still the leader.
   package mutating func didObserveSlowTransfer(now: Instant, into effects: inout Effects) {
     followerState?.congestedUntil = now.advanced(by: Self.transferGracePeriod)
     acknowledgePart(now: now, into: &effects)
@@ -103,7 +105,9 @@ extension Consensus {
   /// Returns whether a quorum has replied recently enough to remain leader (CheckQuorum, thesis
   /// §6.2).
   ///
-  /// A reply counts from its arrival, because the heartbeat that it answers may have been queued.
+  /// A reply counts as contact at the time it arrives, not at the time its heartbeat was sent. On a
+  /// slow link, the heartbeat may have waited behind entries, which would make a healthy follower
+  /// look silent.
   func isQuorumActive(_ now: Instant) -> Bool {
     guard let leaderState else { return false }
     if let pauseGraceDeadline, now < pauseGraceDeadline { return true }
@@ -129,7 +133,8 @@ extension Consensus {
   package mutating func didRunLate(by delay: Duration, now: Instant) {
     // The limit keeps the time to replace a silent leader bounded.
     let limit = configuredElectionTimeout.upperBound
-    // No extension would cover a peer's pause of this length, so it would only slow a failover.
+    // Don't record a delay far above the limit. The timers are extended by at most the limit, which
+    // wouldn't outlast a peer's pause of this length, so the extension would only slow a failover.
     if delay <= limit * 2 { recentDelay.add(delay, limit: limit, now: now) }
     guard delay > limit else { return }
     // The process was paused. Its peers' messages may be waiting, or they may have been paused too.
@@ -141,7 +146,10 @@ extension Consensus {
     }
   }
 
-  /// Extends a timer for transfers and scheduling delays, if there is a leader to protect.
+  /// Returns `deadline` extended for slow transfers and recent scheduling delays.
+  ///
+  /// The extension keeps a follower from replacing a healthy leader whose messages are late, so the
+  /// deadline is unchanged if this node isn't following a leader.
   func extendingForFollower(_ deadline: Instant) -> Instant {
     guard let state = followerState else { return deadline }
     let isReceiving = state.isMidMessage || state.lastContact < state.congestedUntil

@@ -43,7 +43,8 @@ extension Consensus {
     guard transferee != id, let member = membership[transferee], member.priority > 0 else {
       return false
     }
-    // Exclude members without a usable state, and departing voters that would have to hand over.
+    // Exclude a member whose state has diverged or is still loading. Also exclude a voter that is
+    // being demoted or removed, because it would have to transfer leadership again.
     guard let slot = leaderState?.slot(of: transferee),
       let report = leaderState?.progress[slot].report, report.minRepairIndex == nil,
       !report.isLoadingSnapshot
@@ -119,12 +120,13 @@ extension Consensus {
     return leaderState?.localWrite?.isStalled(now, for: minDuration) == true
   }
 
-  /// Returns whether the followers have committed a write, or are kept from it only by this disk.
+  /// Returns whether a write is committed, or the followers could commit it if they weren't waiting
+  /// for the leader's disk.
   ///
-  /// A follower that is waiting for entries or a snapshot from the local disk can't catch up while
-  /// that is stalled, so it counts toward the quorum. One that is still busy with earlier data
-  /// doesn't, because a new leader would only restart its transfer. Another voter must have stored
-  /// the write, which shows that its disk is faster.
+  /// A follower that is waiting for entries or a snapshot from the leader's disk can't catch up
+  /// while that disk is stalled, so it counts toward the quorum. A follower that is still busy with
+  /// earlier data doesn't count, because a new leader would only restart its transfer. At least one
+  /// other voter must have stored the write, which shows that its disk is faster than the leader's.
   private func isOvertaken(_ write: LocalWrite, _ now: Instant) -> Bool {
     guard write.last > commitIndex else { return true }
     let followers = leaderState?.progress.filter {

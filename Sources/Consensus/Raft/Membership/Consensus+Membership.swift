@@ -97,8 +97,10 @@ extension Consensus {
     try checkCanChangeMembership()
     guard membership.version == version else { throw .versionMismatch(current: membership.version) }
     let next = try planChange(members)
-    // Any other change must be possible while additions are stalled, or they couldn't be canceled.
-    // `advanceMembership` checks the future voters in any case.
+    // Require a reachable quorum of future voters only if the change starts to promote a learner,
+    // or to demote or remove a voter. Otherwise, if several new members were unreachable, the
+    // remaining ones would cause the change that cancels one of them to be rejected. Skipping the
+    // check is safe, because `advanceMembership` checks the future voters before the joint phase.
     let promotesOrDemotes = membership.members.contains { member in
       member.isCurrentVoter == (member.targetRole == .voter)
         && member.isCurrentVoter != (next[member.id]?.targetRole == .voter)

@@ -12,6 +12,9 @@ package struct Incarnation: WireNumber {
 }
 
 /// The role a member will have when the current membership change completes.
+///
+/// A *future voter* is a member whose target role is `voter`. A *departing voter* is a current
+/// voter with any other target role.
 package enum TargetRole: UInt8, Sendable {
   /// The member replicates the log but doesn't vote.
   case learner = 0

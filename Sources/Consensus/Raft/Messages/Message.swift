@@ -124,7 +124,8 @@ package struct PeerReport: Hashable, Sendable {
   package var featureLevel: UInt32 = 0
   /// How unsuitable the member is as a leader.
   ///
-  /// Transfers go to the member with the lowest penalty. A priority applies only without one.
+  /// A leadership transfer without an explicit target goes to the member with the lowest penalty.
+  /// The leader transfers to a member because of its higher priority only if its penalty is 0.
   package var leadershipPenalty: UInt8 = 0
   /// The lowest snapshot index that can repair the member's state, or `nil` if it hasn't diverged.
   package var minRepairIndex: LogIndex?
@@ -170,7 +171,10 @@ package struct SnapshotReceipt: Hashable, Sendable {
   package let checksum: UInt64
   /// The number of bytes the follower has received.
   package let byteCount: UInt64
-  /// Whether this answers an empty chunk beyond ``byteCount``, which means that a chunk was lost.
+  /// Whether a chunk was lost.
+  ///
+  /// The follower sets this when it replies to an empty chunk whose offset is beyond ``byteCount``,
+  /// which shows that the leader has sent bytes that didn't arrive.
   package var hasGap = false
 }
 

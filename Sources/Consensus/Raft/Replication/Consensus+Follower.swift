@@ -119,7 +119,8 @@ extension Consensus {
     if let position = heartbeat.lostThrough {
       handleLostEntries(through: position, from: sender, into: &effects)
     }
-    // Falling back to the log's time is safe, because it can only delay expirations.
+    // If the heartbeat's time is implausibly high, use the time of the last entry instead. That is
+    // safe, because resuming from an earlier cluster time can only delay expirations.
     let time = heartbeat.time.rawValue <= MessageBounds.threshold ? heartbeat.time : log.lastTime
     lastLeaderTime = lastLeaderTimeTerm == term ? max(lastLeaderTime, time) : time
     lastLeaderTimeTerm = term

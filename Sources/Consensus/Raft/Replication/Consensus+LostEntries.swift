@@ -5,7 +5,8 @@ package import RoostBase
 //
 // 1. The member rejects an append that follows an entry it acknowledged in this term.
 // 2. The leader lowers the member's match index and resends the entries. Until the member has
-//    acknowledged them again, its heartbeats carry the position that it once reached.
+//    acknowledged them again, the leader's heartbeats carry the last position that the member had
+//    acknowledged before the loss.
 // 3. The member treats that position like the end of a log that recovery had to truncate: it
 //    doesn't campaign, and votes only for candidates whose logs reach the position.
 

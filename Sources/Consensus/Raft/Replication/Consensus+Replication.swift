@@ -123,7 +123,9 @@ extension Consensus {
     guard let slot = leaderState?.slot(of: follower) else { return }
     guard ack.match <= ack.received else { return }
     guard ack.received <= log.lastIndex else {
-      // The follower has committed entries that this node lacks, and needs a probe to find out.
+      // The follower has committed entries that this leader lacks, so some disk has lost synced
+      // data. A heartbeat doesn't reveal that to the follower. Send it an append, which it checks
+      // against its committed entries (see `Effects.conflict`).
       leaderState?.progress[slot].expireProbe(before: ack.round)
       return replicate(to: slot, now: now, into: &effects)
     }

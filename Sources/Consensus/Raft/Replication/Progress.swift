@@ -150,8 +150,9 @@ struct Progress: Hashable, Sendable {
 
   /// Records the report in an acknowledgment.
   ///
-  /// An acknowledgment below the match index was delayed, or was sent after a restart that may have
-  /// discarded the snapshot. In neither case does it show that a load has succeeded.
+  /// An acknowledgment below the match index can't clear `isLoadingSnapshot`. Either it was
+  /// delayed, or it was sent after a restart that may have discarded the snapshot, so it doesn't
+  /// show that the member has loaded the snapshot.
   mutating func updateReport(from ack: AppendAck) {
     let isStillLoading = report.isLoadingSnapshot && ack.match < match
     report = ack.report

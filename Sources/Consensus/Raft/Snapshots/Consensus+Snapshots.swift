@@ -25,7 +25,8 @@ extension Consensus {
 
   /// Records that a snapshot of this node's state is durable.
   ///
-  /// A snapshot at the same index replaces a damaged file.
+  /// A snapshot at the same index as the current one is accepted, because the driver may have saved
+  /// it to replace a damaged file.
   package mutating func didSaveSnapshot(_ descriptor: SnapshotDescriptor) {
     precondition(descriptor.metadata.index <= commitIndex, "snapshot index exceeds commit index")
     guard descriptor.metadata.index >= snapshot?.metadata.index ?? .zero else { return }

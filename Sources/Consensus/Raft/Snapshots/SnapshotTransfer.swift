@@ -10,7 +10,9 @@ struct SnapshotTransfer: Hashable, Sendable {
   /// The offset of the chunk being read from disk, if any.
   var pendingReadOffset: UInt64?
   private var window: SnapshotWindow
-  /// Whether a query was sent since the last rewind, so that several answers cause only one.
+  /// Whether the leader has asked for the follower's offset since it last moved `nextOffset` back.
+  ///
+  /// Several replies can report the same lost chunk. Only the first one makes the leader resend.
   private var hasQueried = false
   /// Whether the snapshot only repairs diverged state, in which case log replication continues.
   var repairsState = false
