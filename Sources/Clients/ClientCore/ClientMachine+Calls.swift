@@ -93,7 +93,10 @@ extension ClientMachine {
       calls[id]?.identity = identity
     }
     guard let call = calls[id] else { return }
-    // A local read, or one with a short timeout, ends before any other probe is due.
+    // The periodic probe is due only after a call has been in flight for a full interval. A local
+    // read, or a read with a short timeout, ends sooner, so send a probe along with the read.
+    // Otherwise, a client that makes only such reads wouldn't notice that its node has fallen
+    // behind.
     if call.frameKind == .query,
       now.nanoseconds(since: endpoints[index].lastProbeAt) >= settings.probeIntervalNanoseconds
     {
@@ -108,7 +111,8 @@ extension ClientMachine {
       bytes.endFrame(startedAt: start)
       guard byteCount > PendingCall.largeByteCount, case .session(let session, _, _) = call.identity
       else { return }
-      // On a slow link, the regular renewals wait behind large requests, so one precedes each.
+      // On a slow link, the periodic session renewals wait behind large requests, and the session
+      // could expire. Send an extra renewal ahead of each large request.
       let renewal = Request(.backgroundRenewal(in: session), .keepAlive)
       var frame: [UInt8] = []
       frame.appendFrame(.request, correlationID: 0) { renewal.encode(into: &$0) }
@@ -134,7 +138,8 @@ extension ClientMachine {
     now: Instant
   ) -> RequestIdentity {
     if calls[id]?.isIdempotent == true, case .open(let activeSession) = session {
-      // Renewals don't need a sequence number, and no caller waits for those of the timers.
+      // Renewals are idempotent, so they need no sequence number. No caller waits for a renewal
+      // that the client's own timer started, so mark it as one that may share a later log write.
       guard calls[id]?.purpose == .application else {
         return .backgroundRenewal(in: activeSession.id)
       }
@@ -162,7 +167,8 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard let call = calls[id], call.location != .withheld else { return }
-    // The responses of a particular endpoint aren't encoded as `Reply`.
+    // A call that must go to one endpoint, such as a status request, has its own response type
+    // instead of `Reply`, so pass the body on without checking it for an error.
     if call.pinnedEndpoint != nil {
       return finish(id, with: .replied(body), now: now, into: &effects)
     }
@@ -202,8 +208,9 @@ extension ClientMachine {
       refreshAcknowledgment(id)
       scheduleRetry(id, now: now)
     case .alreadyAcknowledged where call.queuedEndpoint != nil:
-      // The request has left the queue and holds nothing. Its result is gone, and may have been a
-      // grant that was revoked since.
+      // The acquire has left the lock's wait queue and holds no lock, but the cluster has discarded
+      // its result. The client can't tell whether the wait failed or the lock was granted and then
+      // revoked.
       finish(id, .timedOut, now: now, into: &effects)
     default: handle(failure, of: id, call, now: now, into: &effects)
     }
@@ -213,7 +220,9 @@ extension ClientMachine {
   private mutating func didReject(_ id: CallID, _ call: PendingCall, with code: ErrorCode) {
     calls[id]?.rejection = code
     if call.purpose == .openSession { sessionRejection = code }
-    // An abandoned request would otherwise keep the cluster from dropping the later replies.
+    // The cluster keeps a session's replies from its first incomplete request onward. If the client
+    // has abandoned that request, the retry must acknowledge it so that the cluster can discard the
+    // later replies and make room.
     if code == .windowExceeded || code == .overloaded { refreshAcknowledgment(id) }
   }
 
@@ -228,7 +237,8 @@ extension ClientMachine {
     if !failure.code.isDefinite(for: call.frameKind) {
       // Giving up would block the lock's waiters for the rest of the session.
       if call.purpose == .lockCleanup { return scheduleRetry(id, now: now) }
-      // An earlier attempt may have been executed, and only its result can tell.
+      // This rejection doesn't show whether an earlier attempt was executed. Retry until the
+      // cluster returns the request's result.
       if failure.code.scope == .transientRejection, call.mayBeInLog || call.release != nil {
         return scheduleRetry(id, now: now)
       }
@@ -299,7 +309,9 @@ extension ClientMachine {
   private mutating func scheduleRetry(_ id: CallID, now: Instant) {
     let retryAt = now.advanced(by: settings.retryDelay)
     if let call = calls[id], call.purpose == .application, !call.mayBeInLog, call.isMutation {
-      // An attempt that is in flight at the deadline would make a definite failure an unknown one.
+      // So far, the mutation is known not to have executed. If a retry were still in flight at the
+      // deadline, the outcome would be unknown, so close to the deadline, let the call time out
+      // without another attempt.
       let margin = min(now.nanoseconds(since: call.sentAt ?? now) / 20, 200_000_000)
       if retryAt.advanced(by: .nanoseconds(margin)) >= call.deadline { return move(id, to: .none) }
     }
@@ -382,7 +394,8 @@ extension ClientMachine {
     var isUncertain = isSent || call?.hasUnknownOutcome == true
     if call?.queuedEndpoint != nil {
       switch reason {
-      // The cluster's error is final for a queued acquire, which is given up if it still exists.
+      // In these cases, a queued acquire leaves no lock behind. Either it ended with its session,
+      // or `cleanUp(after:now:)` cancels it.
       case .sessionEnded, .rejected: isUncertain = false
       case .unreachable, .noQuorum, .timedOut, .cancelled, .closed: isUncertain = true
       }

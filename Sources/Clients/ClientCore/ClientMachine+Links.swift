@@ -115,7 +115,8 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) throws(WireError) {
     if correlationID == 0 {
-      // Unlike the handshake, the first probe takes a single round trip even with TLS.
+      // The first probe is sent at `openedAt`, so its reply measures one round trip. The earlier
+      // measurement from the handshake may span several round trips if the connection uses TLS.
       let elapsed = now.nanoseconds(since: endpoints[index].openedAt)
       endpoints[index].roundTripNanoseconds = min(endpoints[index].roundTripNanoseconds, elapsed)
       handleProbeReply(body, from: index, now: now, into: &effects)
@@ -169,7 +170,8 @@ extension ClientMachine {
     endpoints[index].failure = nil
     endpoints[index].clusterTime = reply.clusterTime
     endpoints[index].openedAt = now
-    // After one probe, the node keeps responding even if later ones are stuck behind requests.
+    // Later probes can be stuck behind requests. Once a node has received one probe, it repeats its
+    // reply while requests are paused or still arriving, so the client knows that it is alive.
     sendProbe(to: index, now: now, into: &effects)
     if let link = endpoints[index].link { sendToken(on: link, into: &effects) }
   }
@@ -194,7 +196,8 @@ extension ClientMachine {
   /// Queues the calls and watches of a connection that has ended to be sent again.
   mutating func abandonConnection(_ index: Int, now: Instant, into effects: inout ClientEffects) {
     if endpoints[index].isOpen, !heldGrants.isEmpty, case .open(var state) = session {
-      // Revocations can't reach the session until it sends a request on another connection.
+      // The cluster can't notify the client of a revoked grant until the session sends a request on
+      // another connection. Renew within a second, in case the client has nothing else to send.
       state.renewAt = min(state.renewAt, now.advanced(by: .seconds(1)))
       session = .open(state)
     }
@@ -259,13 +262,16 @@ extension ClientMachine {
     }
   }
 
-  /// Stops waiting for an endpoint that is either distant or dead, while its attempt continues.
+  /// Moves on from an endpoint whose connection attempt is overdue, without ending the attempt.
+  ///
+  /// The node may be dead, or it may be so distant that connecting takes longer than the timeout.
   private mutating func passOver(_ index: Int, now: Instant, into effects: inout ClientEffects) {
     select(after: .didStall, at: index, now: now, into: &effects)
     if endpoints.contains(where: \.isOpen) { failUnreachableCalls(index, now: now, into: &effects) }
   }
 
-  /// Returns whether the endpoint is the candidate, or calls or watches wait to be sent to it.
+  /// Returns whether the selector is waiting to probe the endpoint, or calls or watches are waiting
+  /// to be sent to it.
   func needsConnection(_ index: Int) -> Bool {
     if !endpoints[index].pinned.isEmpty || selector.isCandidate(index) { return true }
     guard index == selector.preferred else { return false }

@@ -33,9 +33,11 @@ extension ClientMachine {
 
   /// Completes an acquire with its final reply, which can overtake the reply that queued it.
   ///
-  /// After an outage, a grant can precede the first renewal, and would be lost at once. It is
-  /// withheld until a renewal confirms it, the grant is lost, or one TTL has passed. Without the
-  /// limit, a client whose renewals execute but always time out would hold the lock forever.
+  /// After an outage, a grant can arrive before the session has been renewed. The client can't yet
+  /// prove that the session is valid, so it would have to report the grant as lost at once.
+  /// Instead, it withholds the grant from the application until a renewal confirms it, the grant is
+  /// lost, or one TTL has passed. Without that time limit, a client whose renewals execute but
+  /// always time out would hold the lock forever.
   mutating func completeAcquire(
     _ id: CallID,
     with reply: Reply,
@@ -92,7 +94,9 @@ extension ClientMachine {
     case .command(.cancelAcquire): break
     default: return
     }
-    // The cleanup starts again after its deadline, so that it can't hold up the window forever.
+    // A pending call keeps the session's sequence window from sliding past it, so the cleanup needs
+    // a deadline. If it times out, this method runs again and starts another with a new sequence
+    // number.
     _ = add(cleanup, for: .lockCleanup, deadline: now.advanced(by: state.ttl))
   }
 

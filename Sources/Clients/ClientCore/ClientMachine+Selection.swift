@@ -38,7 +38,7 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    // Only the node's status shows whether the cause has lasted.
+    // A rejection doesn't show how long the node has been unable to serve, but a probe reply does.
     if now >= endpoints[index].lastProbeAt.advanced(by: settings.responseTimeout) {
       sendProbe(to: index, now: now, into: &effects)
     }

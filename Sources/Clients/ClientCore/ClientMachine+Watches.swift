@@ -88,7 +88,8 @@ extension ClientMachine {
       idleWatches.append(first.id)
     }
     guard !idleWatches.isEmpty, let link = usableLink(of: selector.preferred) else { return }
-    // A new watch takes on the node's latest report, which may date from before it had a leader.
+    // A new watch inherits the interruption from the node's latest probe reply. That reply may be
+    // outdated, for example if the node had no leader yet, so probe the node again first.
     if endpoints[selector.preferred].interruption != nil {
       sendProbe(to: selector.preferred, now: now, into: &effects)
     }

@@ -48,7 +48,10 @@ package struct ClientMachine: Sendable {
   /// The highest revision seen in any reply or watch event, used to keep reads monotonic.
   var newestRevision = Revision.zero
   var session = ClientSession.none
-  /// The latest rejection of the attempts to open a session, which also holds up other commands.
+  /// The latest error from an attempt to open a session, or `nil` if there has been none since a
+  /// session was last opened.
+  ///
+  /// A command that fails while it is waiting for the session reports this error as its own.
   var sessionRejection: ErrorCode?
   /// The first sequence number of the next session.
   ///

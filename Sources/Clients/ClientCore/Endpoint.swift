@@ -14,7 +14,9 @@ package struct Endpoint: Sendable {
   ///
   /// If the client's own process was suspended, the node's response is already in the socket.
   private static let gracePeriod = Duration.milliseconds(50)
-  /// The limit on a measured round trip in nanoseconds, which may include a pause of either side.
+  /// The upper limit on a measured round trip, in nanoseconds.
+  ///
+  /// A measurement is too high if the client or the node was paused while it was taken.
   private static let maxRoundTrip: UInt64 = 400_000_000
 
   package let address: String
@@ -28,7 +30,10 @@ package struct Endpoint: Sendable {
   var inFlight = CallTable.Queue()
   /// The time at which `inFlight` last became nonempty.
   var inFlightSince = Instant(nanoseconds: 0)
-  /// The numbers of calls in `inFlight` that can and can't be resent elsewhere, and the large ones.
+  /// The numbers of calls in `inFlight`, by category.
+  ///
+  /// A call is `movable` if it can be resent to another endpoint, and `pinned` otherwise. It also
+  /// counts as `large` if its request exceeds `PendingCall.largeByteCount`.
   var inFlightCounts = (movable: 0, pinned: 0, large: 0)
   /// The number of watches and queued acquires that expect events on the connection.
   var listenerCount = 0
@@ -43,20 +48,26 @@ package struct Endpoint: Sendable {
   var probedAt: Instant?
   /// The start of the grace period, if nothing has been received since.
   var timedOutAt: Instant?
-  /// The time until which the node gets the idle timeout, because it may be merely overloaded.
+  /// The time until which the client applies the idle timeout instead of the shorter response
+  /// timeout.
+  ///
+  /// It is set when the node times out, because the node may be overloaded rather than dead.
   var slowUntil = Instant(nanoseconds: 0)
   /// The round-trip time in nanoseconds, as measured while the connection was being set up.
   var roundTripNanoseconds: UInt64 = 0
-  /// Whether nothing has been received since a call timed out, or the selector awaits a report.
+  /// Whether the client expects data from the node even if no call is in flight.
   ///
-  /// The connection may be dead, so later calls must not reset the idle timer.
+  /// This is the case if nothing has been received since a call timed out, or if the selector is
+  /// waiting for a probe reply. The connection may be dead, so later calls must not reset the idle
+  /// timer.
   var hasOverdueResponse = false
   /// The cluster time that the node reported at the local time `openedAt`.
   var clusterTime = ClusterTime.zero
   var openedAt = Instant(nanoseconds: 0)
   /// The number of addresses that the endpoint's name stands for.
   var addressCount = 1
-  /// The number of connection attempts that have timed out since one was quick.
+  /// The number of connection attempts that have timed out since one last succeeded without an
+  /// extension of its timeout.
   private var timeoutCount = 0
   /// The number of times that the current attempt has continued after a timeout.
   private var extensionCount = 0
@@ -89,7 +100,8 @@ package struct Endpoint: Sendable {
 
   /// Restarts the timeout of a connection attempt, or returns `false` if the attempt must end.
   ///
-  /// The time for an attempt doubles whenever every address has timed out, up to four timeouts.
+  /// The time allowed for an attempt doubles each time that all of the endpoint's addresses have
+  /// timed out, up to four times the connect timeout.
   mutating func extendAttempt(now: Instant) -> Bool {
     guard extensionCount + 1 < 1 << min(timeoutCount / addressCount, 2) else {
       timeoutCount += 1
@@ -144,7 +156,10 @@ package struct Endpoint: Sendable {
     }
   }
 
-  /// Returns the time at which a node that the client waits for must show again that it is current.
+  /// Returns the time of the next periodic probe, which checks that the node hasn't fallen behind.
+  ///
+  /// The result is `.distantFuture` if the node has no watches, queued acquires, or movable calls,
+  /// or if the probe that followed a silence is still unanswered.
   func probeDeadline(_ settings: ClientSettings) -> Instant {
     guard listenerCount + inFlightCounts.movable > 0, probedAt == nil else { return .distantFuture }
     let start = listenerCount > 0 ? lastProbeAt : max(lastProbeAt, inFlightSince)

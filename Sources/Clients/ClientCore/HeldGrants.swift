@@ -1,9 +1,14 @@
 /// The grants that the application holds, and the order in which renewals check them.
+///
+/// A *grant* is one successful acquisition of one or more locks, identified by its fencing token.
 struct HeldGrants: Sendable {
   private struct Grant: Sendable {
     /// The names of the grant's locks that haven't been released.
     var names: [[UInt8]]
-    /// The loss to report if the grant is gone, which the client's own abandoned unlock can cause.
+    /// The reason to report if a renewal finds that the grant is gone.
+    ///
+    /// This is normally a forced release. It becomes `unproven` once a call that could release the
+    /// grant ends with an unknown outcome, because that call may be the cause.
     var loss = ClientNotice.Loss.forced
   }
 
@@ -37,7 +42,8 @@ struct HeldGrants: Sendable {
 
   /// Moves the grants that a renewal has checked to the back.
   mutating func didCheck(_ tokens: [UInt64]) {
-    // New grants are appended, so those that haven't been released are still at the front.
+    // The renewal took its tokens from the front, and new grants are appended. The checked tokens
+    // are therefore still at the front, mixed only with those of grants that have been removed.
     let front = Array(order.prefix { !contains($0) || tokens.contains($0) })
     order.removeFirst(front.count)
     order += front.filter(contains)

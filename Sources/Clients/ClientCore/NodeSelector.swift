@@ -2,10 +2,15 @@ import RoostBase
 
 /// Chooses the node that gets the client's calls and watches.
 ///
-/// A client stays on a node while the node keeps showing that it is current. Otherwise, it asks the
-/// other endpoints in turn, and moves if one of them is better. An endpoint can stand for several
-/// nodes, so if none is current, the client also tries a *spare* connection to one of them. It uses
-/// its own node throughout, so a search that finds nothing interrupts nothing.
+/// The client measures a node with a *probe*, which is a request for the node's status. The reply
+/// says whether the node can serve requests, and gives its *lag*: the time since the node was last
+/// known to be up to date with the leader. A node is *current* while its lag is small.
+///
+/// The client stays on its *preferred* endpoint while probes show that the node is current.
+/// Otherwise, it probes the other endpoints in turn, and moves if one of them is better. A DNS name
+/// or a load balancer can lead to several nodes, so if no node is current, the client also opens a
+/// second, *spare* connection to one of the endpoints. It keeps using the preferred endpoint during
+/// the search, so a search that finds no better node interrupts no calls.
 struct NodeSelector: Sendable {
   /// A node's reply to a probe.
   struct Report: Sendable {
@@ -26,9 +31,14 @@ struct NodeSelector: Sendable {
     case didRedirectHere
     /// The node has rejected a request that any other node might serve.
     case didRefuse
-    /// The node has rejected a request for lack of a leader, which the next endpoint may have been.
+    /// The node has rejected a request because it has no leader.
+    ///
+    /// The next endpoint may be the leader that failed, so the client probes it before moving
+    /// there.
     case didMissLeader
-    /// The node has replied to a probe. It is in use if it has work that another node could do.
+    /// The node has replied to a probe.
+    ///
+    /// `isInUse` is whether the node has calls or watches that another node could serve.
     case didReport(Report, isInUse: Bool)
     /// The spare connection has taken the place of the endpoint's own.
     case didAdoptSpare
@@ -55,9 +65,11 @@ struct NodeSelector: Sendable {
     /// The endpoint to try after this one.
     var successor = 0
     var retryAt = Instant(nanoseconds: 0)
-    /// The latest report, which is favorable until the endpoint has been tried.
+    /// The latest report, or that of a healthy node if the endpoint hasn't been tried yet.
     var report = Report(canServe: true, lagNanoseconds: 0)
-    /// The time until which the report describes an open connection.
+    /// The time until which the report counts as evidence that the endpoint is reachable.
+    ///
+    /// A spare connection is opened only to an endpoint whose report hasn't expired.
     var reportExpiry = Instant(nanoseconds: 0)
   }
 
@@ -69,7 +81,8 @@ struct NodeSelector: Sendable {
   private var entries: [Entry]
   private var random: SplitMix64
   private(set) var preferred: Int { didSet { candidate = nil } }
-  /// The endpoint that is being asked, and the report that it has to improve on.
+  /// The endpoint that the search is probing, and the report that its node must improve on for the
+  /// client to move there.
   private var candidate: (index: Int, baseline: Report)?
   private var spare = Spare.closed
   /// The endpoint of the latest spare connection.
@@ -97,7 +110,9 @@ struct NodeSelector: Sendable {
   /// The index that stands for the spare connection, which follows those of the endpoints.
   var spareIndex: Int { entries.count }
 
-  /// The endpoint that gets no requests until it adopts the spare, and the latest time to do that.
+  /// The endpoint whose connection the spare is about to replace, or `nil` if there is none.
+  ///
+  /// The old connection gets no new requests, and its calls have until the deadline to finish.
   var replacement: (index: Int, deadline: Instant)? {
     if case .waiting(let deadline) = spare { (spareEndpoint, deadline) } else { nil }
   }

@@ -31,7 +31,9 @@ struct PendingCall: Sendable {
     case withheld
   }
 
-  /// The size above which a request is large, which takes half a second at 1 Mbit/s.
+  /// The size in bytes above which a request counts as large.
+  ///
+  /// Sending this many bytes takes half a second at 1 Mbit/s.
   static let largeByteCount = 64 << 10
 
   let kind: CallKind
