@@ -15,7 +15,9 @@ package struct EntryInProgress: Sendable {
   let initialUsage: UInt64
   /// The state's ``ReplicatedState/potentialFootprint`` before the entry.
   let initialFootprint: UInt64
-  /// The number of steps that the entry's timers took.
+  /// The number of cleanup steps that the entry's timers took.
+  ///
+  /// See ``ReplicatedState/stepsLeft``.
   var timerSteps = 0
 
   /// Adds the output that was appended after `start` to the checksums.
@@ -145,13 +147,15 @@ extension ReplicatedState {
     let oldestChange = keyspace.changes.firstPosition
     let historyBytes = keyspace.historyBytes
     if storageUsage < entry.initialUsage { peakUsage.didDrop(to: storageUsage) }
-    // Compact more than the entry added, so that no sequence of entries can outrun compaction.
+    // Compact a quarter more than the entry added, so that no sequence of entries can outrun
+    // compaction. The growth includes the history that deleting the new keys will add later.
     let growth = max(potentialFootprint, entry.initialFootprint) - entry.initialFootprint
     let byteCount = applyInjectedBug(toCompaction: growth + growth / 4, since: entry.firstChange)
     compactHistory(before: entry.firstChange, atLeast: byteCount)
     if keyspace.totalWrittenBytes == entry.initialWrittenBytes { keyspace.tree.trimMemory() }
     pruneStaleTimers()
-    // The leader can append many empty entries in a row, so their cleanup must end the turn too.
+    // The leader can append many empty entries in a row. They have no requests to charge for, so
+    // charge for their timers and compaction, or they would never exhaust the turn's budget.
     budget.charge(keys: 4 * entry.timerSteps)
     budget.charge(steps: Int(keyspace.changes.firstPosition - oldestChange))
     budget.charge(bytes: Int((historyBytes - keyspace.historyBytes) / 8))

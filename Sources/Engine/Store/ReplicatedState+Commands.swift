@@ -59,7 +59,8 @@ extension ReplicatedState {
     by caller: Caller,
     into output: inout AppliedOutput
   ) {
-    // The leader doesn't retry its changes to the supported quota.
+    // `configure` isn't idempotent, but the leader uses it to set the quota that the voters can
+    // support. The leader doesn't retry those commands, so they need no deduplication.
     let isLeaderChange = kind(of: bytes) == .configure && caller.credential == .owner
     guard kind(of: bytes)?.traits.isRenewal == true || isLeaderChange else {
       return output.fail(.malformed)

@@ -28,9 +28,13 @@ extension ReplicatedState {
   /// Whether the last entry left work that was already due, because it had run out of steps.
   package var hasCleanupBacklog: Bool { nextDeadline.map { $0 <= time } ?? false }
 
-  /// A running total of the empty entries that suffice to expire the keys that have been written.
+  /// A running total of the empty entries that suffice to expire every key that has been attached
+  /// to a lease or session.
   ///
-  /// A key takes at most two steps. Counting three lets the cleanup gain on the writes.
+  /// The leader uses its growth to limit how many it appends at a time.
+  ///
+  /// Expiring a key takes at most two cleanup steps: one for its lease's timer and one for the
+  /// deletion. Counting three lets the cleanup run faster than the writes.
   package var cleanupDemand: Int { keyspace.totalAttachedCount &* 3 / max(limits.cleanupSteps, 1) }
 
   @inline(__always)

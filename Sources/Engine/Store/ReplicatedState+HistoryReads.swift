@@ -3,9 +3,11 @@ import RoostWire
 
 /// Queries that read the change log one part at a time.
 ///
-/// Their offsets are relative to the start of a revision, so any value is safe.
+/// A client resumes a query by passing an offset. It is relative to the first change that the query
+/// covers and is clamped to the log, so any value is safe.
 extension ReplicatedState {
-  /// The work that one query may spend on correcting a count.
+  /// The work that one query may spend on reading the change log to derive a range's past key count
+  /// from its current one.
   static var maxCountWork: Int { 1 << 19 }
   /// The size at which a page of changes ends.
   private static var changePageByteCount: Int { 256 << 10 }
@@ -49,8 +51,10 @@ extension ReplicatedState {
 
   /// Appends one term of a range's key count at a past revision, or a page of a scan.
   ///
-  /// Each term subtracts the growth over one part of the log. The last one adds the current count,
-  /// so the sum is right even if keys are written between the queries.
+  /// The past count is the current count minus the net number of keys created since. That can take
+  /// several queries, whose results (the terms) the client adds up. Each term subtracts the growth
+  /// over one part of the change log. The last one also adds the current count, so the sum is right
+  /// even if keys are written between the queries.
   func countKeys(
     _ query: RangeQuery,
     offset: UInt64,

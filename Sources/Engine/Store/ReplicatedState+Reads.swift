@@ -131,7 +131,8 @@ extension ReplicatedState {
 
   /// Validates and returns the state that a range query reads.
   ///
-  /// If `usesHolds` is set, a `ReadPoint` may be in compacted history that is still held.
+  /// If `usesHolds` is set, the query may read compacted history that ``HistoryHolds`` still
+  /// retains. This applies only to a query for a `ReadPoint`, which is one step of a transaction.
   func view(of query: RangeQuery, usesHolds: Bool = false) throws(Failure) -> KeyspaceView {
     guard let changeCount = query.changeCount else {
       let revision = try resolveRevision(query.revision)

@@ -40,7 +40,6 @@ package struct ReplicatedState: Sendable {
   package internal(set) var isLevelHeld = false
   /// The features that this binary supports, which the caller must set again after a restore.
   package var features = Features.current
-  /// The users and their permissions.
   var users = UserTable()
   var quotas = QuotaLedger()
   var settings = ClusterSettings()

@@ -19,9 +19,10 @@ extension SlotElement {
 ///     24..1   slot
 ///     0       kind
 ///
-/// Clients keep IDs while their cluster is replaced by one that may have the same epoch. Before a
-/// slot issues its first such *public* ID, it therefore jumps to a pseudorandom generation. All
-/// public generations have their top bit set, which leaves the smaller IDs for clients to assign.
+/// Session and lease IDs are *public*: clients see them, and may keep them while their cluster is
+/// replaced by one with the same epoch. An old ID must not refer to an element of the new cluster,
+/// so a slot jumps to a pseudorandom generation before it issues its first public ID. All public
+/// generations have their top bit set, which leaves the smaller IDs for clients to assign.
 struct SlotTable<Element: SlotElement>: Sendable {
   private struct Slot: Sendable {
     var generation: UInt32 = 1
@@ -84,8 +85,9 @@ struct SlotTable<Element: SlotElement>: Sendable {
 
   /// Returns whether `id` may be a public ID of this cluster or of one that it replaced.
   ///
-  /// Those clusters may have had a later epoch and more slots. The margins for both take about one
-  /// in 100,000 of the IDs that clients choose at random, or more once there are over 4,096 slots.
+  /// Those clusters may have had a later epoch and more slots, so this allows for 8 more epochs and
+  /// for at least 4,096 slots. As a result, it also matches about one in 100,000 of the IDs that
+  /// clients choose at random, or more once the table has over 4,096 slots.
   func mayHaveIssued(_ id: UInt64) -> Bool {
     let slot = id >> 1 & 0xFF_FFFF
     let generation = id >> 25 & UInt64(Self.generationLimit - 1)

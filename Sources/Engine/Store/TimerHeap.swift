@@ -20,7 +20,8 @@ struct Timer: Comparable, Sendable {
   let kind: Kind
   /// The ID that the object's slot table generated, even if a client assigned it another ID.
   ///
-  /// For a sweep, this is the slot at which to continue.
+  /// For `leaseSweep`, which removes the unused leases of removed users, this is the lease slot at
+  /// which to continue.
   let id: UInt64
 
   static func < (lhs: Timer, rhs: Timer) -> Bool {

@@ -77,7 +77,8 @@ extension ReplicatedMachine {
   package func hashOfParts() -> UInt64 {
     var parts = makeParts()
     var hash = UInt64(0)
-    // Members with equal states fail at different parts, so the error is their only common result.
+    // The order of the parts can differ between members with equal states, so they may hash
+    // different parts before one fails to encode. Return a fixed value so that they still agree.
     do {
       while let part = try parts.next() {
         hash &+= StateHash.mix(UInt64(CRC32C(of: part.span).value) ^ UInt64(part.count) << 32)

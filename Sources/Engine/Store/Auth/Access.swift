@@ -37,9 +37,12 @@ package enum Access: Hashable, Sendable {
 }
 
 extension Access {
-  /// The rank of the access among those that a request lacks, of which an error names the highest.
+  /// The priority of this access in an error message.
   ///
-  /// Granting a lower one wouldn't help: `admin` includes all others, and `write` includes `read`.
+  /// If a request lacks several permissions, the error names the one with the highest precedence.
+  ///
+  /// Granting a lower one wouldn't be enough, whereas a higher one may also cover the lower ones:
+  /// `admin` includes all others, and `write` includes `read`.
   var precedence: Int {
     switch self {
     case .administer: 2

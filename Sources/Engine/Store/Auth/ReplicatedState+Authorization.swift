@@ -105,8 +105,9 @@ extension ReplicatedState {
 
   /// Returns whether the user owns the lease or session, or `id` doesn't exist.
   ///
-  /// An implicit lease counts toward a user's quota, but belongs to its key. An imported lease has
-  /// no owner, so etcd's rule applies: it belongs to every user who may write all of its keys.
+  /// An implicit lease, which a write with a TTL creates, counts toward a user's quota but belongs
+  /// to its key. A lease imported from etcd has no owner, so etcd's rule applies: it belongs to
+  /// every user who may write all of its keys.
   private func owns(_ id: UInt64, _ userIndex: Int) -> Bool {
     let user = users.users[userIndex].id
     if let slot = leases.slot(of: id) {
@@ -120,7 +121,8 @@ extension ReplicatedState {
 
   /// Returns `false` if the fence is valid but another user holds the lock.
   ///
-  /// Fencing tokens are sequential, so knowing one proves nothing.
+  /// Fencing tokens are sequential and easy to guess, so presenting one doesn't prove that the
+  /// caller holds the lock.
   private func holdsOrIsStale(_ fence: Fence, _ userIndex: Int) -> Bool {
     guard let slot = locks.findRequest(withToken: fence.token) else { return true }
     let session = locks.lockRequests.withElement(slot) { $0.session }

@@ -6,7 +6,7 @@ struct Principal {
   /// The index in the user table, or `nil` if auth is disabled or the caller isn't a user.
   var userIndex: Int?
   /// Whether permission checks are skipped because auth is disabled, the caller owns the data
-  /// directory, or the request is delegated.
+  /// directory, or the request is delegated, meaning that a node writes its own keys for a user.
   var isUnrestricted: Bool
 }
 

@@ -4,7 +4,7 @@ import RoostWire
 /// The users, their permissions, and their credentials.
 ///
 /// A user is a name with a list of rules. A user with no token or certificate acts as a role, which
-/// other users inherit from with a `inherit` rule. There are no deny rules.
+/// other users inherit from with an `inherit` rule. There are no deny rules.
 struct UserTable: Sendable {
   /// A bearer token that authenticates a user until it expires.
   struct Token: Sendable {
@@ -257,7 +257,8 @@ struct UserTable: Sendable {
     if let edit, byteCount + growth(from: edit) > Self.byteLimit {
       throw Failure(.limitReached, detail: UInt64(Self.byteLimit))
     }
-    // The owner of the data directory may change users even if no admin has a token.
+    // While auth is enabled, a change must leave an admin who can authenticate. The exception is a
+    // table that already has none, which the owner of the data directory may still change.
     guard
       !enablesAuth || hasUsableAdmin(after: edit, caller: caller, at: time)
         || isAuthEnabled && !hasUsableAdmin(after: nil, caller: caller, at: time)

@@ -19,8 +19,9 @@ import RoostBase
 ///     ...     ...   key
 ///     ...     ...   value
 ///
-/// Revisions get the widest fields, because a restore raises them to about 2^51. This layout is
-/// private to the process: snapshots, hashes, and quotas don't depend on it.
+/// Revisions get the widest fields, because a restore derives them from the wall clock, which can
+/// raise them to about 2^47. This layout is private to the process: snapshots, hashes, and quotas
+/// don't depend on it.
 ///
 /// SAFETY: A record obtained from a tree remains valid while that copy of the tree is alive and
 /// unmodified.
@@ -49,7 +50,6 @@ import RoostBase
     }
   }
 
-  /// Creates a reference to the record that is stored at `start`.
   init(start: UnsafeRawPointer) { unsafe self.start = start }
 
   /// Writes a record to `slot`, which must be 8-byte aligned and large enough to hold it.
@@ -67,7 +67,8 @@ import RoostBase
     func store<Value: FixedWidthInteger & BitwiseCopyable>(_ value: Value, at offset: Int) {
       unsafe slot.storeBytes(of: value.littleEndian, toByteOffset: offset, as: Value.self)
     }
-    // The store of a revision also covers the byte before it, which the next store overwrites.
+    // A revision's field has 7 bytes, so its 8-byte store also covers the byte before the field.
+    // The stores go from high offsets to low ones, so that the next store overwrites that byte.
     store(metadata.position << 24 | metadata.version, at: 24)
     store(metadata.created << 8, at: 16)
     store(metadata.modified << 8, at: 9)

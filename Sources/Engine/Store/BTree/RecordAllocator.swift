@@ -37,7 +37,7 @@ import Synchronization
     let slotByteCount: UInt32
     /// The index of the first word of ``freeBitmap`` that may contain a free slot.
     var firstFreeWord: UInt32 = 0
-    /// The previous segment in this size class's list of open segments.
+    /// The previous segment in this size class's list of open segments, which have free slots.
     var previousOpen: UnsafeMutablePointer<Segment>?
     var nextOpen: UnsafeMutablePointer<Segment>?
     /// One bit per slot, set if the slot is free.
@@ -466,7 +466,6 @@ import Synchronization
     unsafe openSegments[sizeClass].first = segment
   }
 
-  /// Removes a segment from the open list for its size class.
   private func removeFromOpenList(_ segment: UnsafeMutablePointer<Segment>, _ sizeClass: Int) {
     let previous = unsafe segment.pointee.previousOpen
     let next = unsafe segment.pointee.nextOpen

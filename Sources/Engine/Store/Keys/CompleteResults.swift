@@ -1,7 +1,8 @@
 import RoostBase
 import RoostWire
 
-/// The bookkeeping for a transaction whose results can have any size.
+/// The bookkeeping for a *complete* transaction, which returns its results in full at any size
+/// instead of one page per range.
 ///
 /// Entries are included in the reply while they fit. After that, a result is *deferred*: it only
 /// names its `ReadPoint`, and the client reads the entries from the history. This keeps the reply
@@ -14,8 +15,10 @@ struct CompleteResults: Sendable {
   var inlineByteLimit: Int
   /// The oldest revision that a deferred result needs, or `nil` if there is no such result.
   fileprivate(set) var oldestRevision: UInt64?
-  /// The number of changes that the transaction had made at the last deferred result that reads
-  /// them.
+  /// The number of changes that the transaction had made when it last deferred a read of its own
+  /// current state.
+  ///
+  /// Deferred reads of a past revision don't update this.
   fileprivate var changeCount: UInt64 = 0
   /// The indices of the changes for which a version was saved since that result.
   fileprivate var savedChanges: Set<UInt64> = []

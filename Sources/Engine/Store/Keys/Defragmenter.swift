@@ -29,7 +29,10 @@ package struct Defragmenter: Sendable {
   /// The tree of the current or last pass.
   private var tree = Tree.keys
   private var lastStepTime = Instant(nanoseconds: 0)
-  /// Each tree's least unused memory since its last pass, which that pass couldn't free.
+  /// For each tree, the unused memory that its last pass couldn't free, or any lower amount seen
+  /// since.
+  ///
+  /// Another pass begins only when the unused memory has grown well beyond this.
   private var baselineByteCounts = InlineArray<4, Int>(repeating: 0)
   /// The state's largest footprint since the current pass began.
   private var peakFootprint: UInt64 = 0
@@ -89,7 +92,8 @@ package struct Defragmenter: Sendable {
       return
     }
     allocator.endDefragmentation()
-    // Another pass can free the memory of the history that expired during this one.
+    // History that expired during this pass left unused memory that another pass can free, so leave
+    // that amount out of the baseline.
     let expiredByteCount = Int(peakFootprint - state.footprint)
     baselineByteCounts[tree.rawValue] = max(allocator.unusedByteCount - expiredByteCount, 0)
   }

@@ -3,12 +3,16 @@ import RoostWire
 
 /// The revisions that must stay readable while clients fetch the deferred results of their writes.
 ///
+/// A transaction defers a result that is too large for its reply, and the client then reads it from
+/// the history (see ``CompleteResults``). A *hold* keeps that history for a limited time.
+///
 /// A hold outlasts explicit compaction and the retention time. It also raises the history's size
 /// limit by what its transaction added, so that a deletion of any size can return its entries. It
 /// ends early if later writes exceed even that limit.
 ///
-/// Watchers also read a large revision from the history. Its hold only raises the size limit, so an
-/// explicit compaction can still free a full disk immediately.
+/// A revision that adds at least ``StateLimits/largeRevisionBytes`` to the history is *large*.
+/// Watchers read it from the history, so it gets a hold too. That hold only raises the size limit,
+/// so an explicit compaction can still free a full disk immediately.
 struct HistoryHolds: Sendable {
   /// The revision of a hold that only raises the size limit.
   static let noRevision = UInt64.max

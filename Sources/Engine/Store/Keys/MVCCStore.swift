@@ -24,7 +24,7 @@ struct MVCCStore: Sendable {
   private(set) var hash: UInt64 = 0
   /// The total size of the live keys and values.
   private(set) var liveBytes: UInt64 = 0
-  /// The total footprint of the live keys.
+  /// The memory that the live keys count as using toward the storage quota.
   private(set) var footprint: UInt64 = 0
   /// The approximate overhead of a change, excluding the key and value that it retains.
   static let changeByteCount: UInt64 = 128
@@ -165,7 +165,8 @@ struct MVCCStore: Sendable {
 
   /// Writes a key that doesn't exist or that the current transaction has already written.
   ///
-  /// An import may write any key, and supplies the metadata that the previous version would.
+  /// An import may write any key. It passes the creation revision and version number in `imported`,
+  /// instead of having them derived from the key's previous version.
   mutating func putSlowPath(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,

@@ -5,10 +5,14 @@ import RoostWire
 struct Execution: Sendable {
   enum Phase: Sendable {
     case running
-    /// The command succeeded, and its changes from `position` on may have orphaned leases.
+    /// The command succeeded. Its changes from `position` on have yet to be checked for leases that
+    /// are no longer needed, such as the lease of a key whose TTL was replaced.
     case committing(position: UInt64)
     case rollingBack
-    /// The command's new leases from `index` on may have no keys.
+    /// The command has been committed or rolled back. It created a lease for each write with a TTL,
+    /// and a rollback or a later write to the same key leaves that lease without a key. The leases
+    /// in ``ExecutionContext/createdLeases`` from `index` on have yet to be checked and removed if
+    /// so.
     case removingLeases(index: Int)
   }
 

@@ -357,7 +357,6 @@ extension ReplicatedState {
 }
 
 extension Compare.Relation {
-  /// Returns the result of comparing `left` with `right` using this operator.
   func evaluate<Value: Comparable>(_ left: Value, _ right: Value) -> Bool {
     switch self {
     case .equal: left == right

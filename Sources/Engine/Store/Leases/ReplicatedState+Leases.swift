@@ -189,7 +189,8 @@ extension ReplicatedState {
     keyspace.commit()
   }
 
-  /// Removes the leases that the given changes have left without a purpose.
+  /// Removes the leases that the given changes have orphaned: an implicit lease that lost its key,
+  /// or a removed user's lease that lost its last key.
   mutating func removeOrphanedLeases(of changes: Range<UInt64>) {
     for position in changes {
       let (oldLease, newLease) = keyspace.changes.leases(around: position)

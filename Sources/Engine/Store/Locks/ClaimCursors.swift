@@ -3,6 +3,9 @@ import RoostWire
 
 /// Remembers where the search for an available key may resume, for queues with many claimed keys.
 ///
+/// A queue is the set of keys directly under a prefix. A claim locks the first key in the queue
+/// that is available, meaning that no lock with the key's name is in use.
+///
 /// This is a cache that snapshots omit, so it may change the cost of a search but not its result.
 /// A key becomes available only by being created, which the change log shows, or unlocked.
 struct ClaimCursors: Sendable {

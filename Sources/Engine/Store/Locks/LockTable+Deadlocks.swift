@@ -31,7 +31,8 @@ extension LockTable {
     let parent: UInt64
   }
 
-  /// Returns `false` if nobody needs a grant that encloses the request, so that it can't deadlock.
+  /// Returns `false` if the request can't deadlock, because none of the grants that it is nested in
+  /// holds a lock that has waiters or is among `targets`.
   ///
   /// Unlike the searches, this doesn't visit the targets' holders, of which there can be many.
   func mayDeadlock(_ targets: [Acquire.Target], of requester: Requester) -> Bool {
@@ -109,7 +110,8 @@ extension LockTable {
     guard !graph.nodes[node].isExpanded, let request = lockRequests[slot] else { return }
     graph.nodes[node].isExpanded = true
     guard !request.isWaiting else {
-      // A lock costs time even if it has no blockers to visit.
+      // Examining each of the request's locks takes time even if that visits no other request, so
+      // count the locks toward the limit too.
       graph.remainingVisits -= request.entryCount / 2
       for entrySlot in entrySlots(slot) {
         guard let entry = entries[entrySlot] else { continue }
@@ -153,7 +155,9 @@ extension LockTable {
     guard previous != Self.none,
       record.multiLockWaiters > 0 || hasBusyHolders && mode != .exclusive && mode != .claim
     else { return }
-    // The head is usually the reason for the wait, and the queue may be too long to reach it.
+    // Depend on the head of the queue as well as on the previous waiter. The head is usually the
+    // reason for the wait, and following the queue one waiter at a time may hit the visit limit
+    // before reaching it.
     for entrySlot in [record.waiters.first, previous] {
       guard let slot = entries[entrySlot]?.requestSlot else { continue }
       let isMultiLock = lockRequests[slot]?.entryCount ?? 1 > 1

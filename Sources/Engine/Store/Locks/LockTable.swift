@@ -17,7 +17,8 @@ struct LockRecord: SlotElement {
   var multiLockWaiters = 0
   /// The earliest time the lock can be granted again, set when a holder loses its grant.
   var lockDelayDeadline: UInt64 = 0
-  /// The former holder whose quota pays for the lock until the delay's timer fires.
+  /// The ID of the former holder's user, whose lock quota is charged for this record until the lock
+  /// delay's timer fires, or `nil` if no user is charged.
   var delayUser: UInt64?
   /// The highest fencing token revoked by a forced release.
   ///
@@ -418,7 +419,6 @@ struct LockTable: Sendable {
 }
 
 extension LockRecord {
-  /// Updates the lock's usage for a new holder.
   mutating func addHolder(_ mode: Acquire.Mode) {
     switch mode {
     case .exclusive, .claim: isExclusive = true
@@ -427,7 +427,6 @@ extension LockRecord {
     }
   }
 
-  /// Updates the lock's usage after a holder is removed.
   mutating func removeHolder(_ mode: Acquire.Mode) {
     switch mode {
     case .exclusive, .claim: isExclusive = false

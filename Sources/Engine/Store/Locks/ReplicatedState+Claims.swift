@@ -3,9 +3,10 @@ import RoostWire
 
 /// The building blocks of queues: enqueuing a key, claiming one, and unlocking at commit.
 ///
-/// A claim waits in the queue of the lock that is named after its prefix. When a key becomes
-/// available, the request moves to the lock that is named after that key. A claim stores no keys,
-/// so it works while the store is full, and it ends with its session like any other lock.
+/// A *claim* is a request to lock the first available key under a prefix. It waits in the queue of
+/// the lock that is named after that prefix. When a key becomes available, the request moves to the
+/// lock that is named after that key. A claim stores no keys, so it works while the store is full,
+/// and it ends with its session like any other lock.
 extension ReplicatedState {
   /// The longest time for which a timer waits for a key to become due, in nanoseconds.
   ///
@@ -150,13 +151,15 @@ extension ReplicatedState {
     if skippedCount >= ClaimCursors.minSkippedCount {
       locks.claimCursors.store(cursor, for: prefix)
     }
-    // The limit and charge are those of a search without a cursor, which every member agrees on.
+    // Cursors differ between members, so they must not affect the result. Apply the key limit and
+    // charge steps for the keys that a search without a cursor would have visited.
     let count = keyspace.tree.liveCount(from: start.span, to: candidate.map { $0 + [0] } ?? end)
     stepsLeft -= min(count, limits.claimKeys) / 4
     guard count <= limits.claimKeys else { return nil }
     guard let candidate, let dueTime = KeyStamp.dueTime(of: candidate[prefix.count...]),
       dueTime > time.rawValue,
-      // No delay is this long, but a salvage that lost the cluster time sets the clock back.
+      // Treat a key as due if its due time is further away than the longest allowed delay. That can
+      // happen after a salvage that lost the cluster time and so set the clock back.
       dueTime - time.rawValue <= StateLimits.maxTTL * 1_000_000
     else { return candidate }
     if let queue = locks.lock(named: prefix) {
@@ -165,7 +168,10 @@ extension ReplicatedState {
     return nil
   }
 
-  /// Moves a cursor past unavailable keys, and returns the first other one that is within reach.
+  /// Moves a cursor past the keys that can't be claimed, and returns the first one that can.
+  ///
+  /// Returns `nil` if there is none among the next ``StateLimits/claimKeys`` keys. The caller must
+  /// check whether the key is due.
   private func advance(
     _ cursor: inout ClaimCursors.Cursor,
     under prefix: [UInt8],

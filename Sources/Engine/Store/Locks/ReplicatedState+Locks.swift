@@ -11,7 +11,8 @@ extension ReplicatedState {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
     try validateTargets(acquire.targets)
     let user = sessions.withElement(slot) { $0.user }
-    // The last target must fit too.
+    // `shortage` checks whether there is room for one more lock. Lower the limits by the number of
+    // other targets, so that all of them must fit.
     let margin = 1 - acquire.targets.count
     if let failure = shortage(of: .locks, for: caller.principal, user: user, margin: margin) {
       throw failure
@@ -452,7 +453,8 @@ extension ReplicatedState {
     guard let requestSlot = locks.lockRequests.slot(of: timer.id),
       locks.lockRequests[requestSlot]?.isWaiting == true
     else { return }
-    // The timer has paid for only one lock.
+    // `processTimers` charges a timer the same regardless of its request's size, so charge here for
+    // each lock after the first.
     let entryCount = locks.lockRequests.withElement(requestSlot) { $0.entryCount }
     stepsLeft -= LockTable.stepsPerLock * (entryCount - 1)
     resolve(requestSlot, .failure(Failure(.lockTimedOut)), into: &output)

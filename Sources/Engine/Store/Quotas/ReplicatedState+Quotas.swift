@@ -29,7 +29,8 @@ extension ReplicatedState {
     let ordinaryLimit = shared - StateLimits.adminReserve(of: shared)
     var excess = margin
     if resource == .storedReplyBytes, isFull || quotas.ordinary[resource] >= ordinaryLimit {
-      // The replies that a user may store despite its quota must not take the others' room.
+      // Small and essential replies are stored even if their user is over its quota. Leave that
+      // excess out of the totals, so that it doesn't take the other users' room.
       let share = StateLimits.defaultQuota(of: capacity) + limits.replyBytes
       excess += quotas.excess(of: resource, over: share)
     }

@@ -84,7 +84,9 @@ extension ReplicatedState {
       let code = output.replyBytes.load(at: start, as: UInt16.self)
       let isSmall = output.replyBytes.count - start <= StateLimits.smallReplyBytes
       if shortage.allowsSmallReply, isSmall, code != ErrorCode.overloaded.rawValue { return true }
-      // A failure has no effect, and neither does an `outcome` that returns a stored reply.
+      // Any other successful command has taken effect, so its reply must be cached. A failure has
+      // no effect, and neither does an `outcome` that returns a stored reply, so their replies can
+      // be replaced with the shortage's error.
       if code == 0, kind != .outcome { return true }
       output.replyBytes.removeSubrange(start...)
     }

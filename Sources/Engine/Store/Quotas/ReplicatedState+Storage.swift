@@ -16,7 +16,7 @@ extension KeyRecord {
     // A second copy of the key is in the index of attached keys, or will be in its tombstone.
     let (copies, extra) = lease == 0 ? (1, tombstoneByteCount) : (2, keyByteCount)
     let bytes = byteCount &+ extra
-    // Size classes are an eighth apart.
+    // Add an eighth for rounding up to the allocator's size classes, which are that far apart.
     return UInt64(truncatingIfNeeded: copies &* Self.overhead &+ bytes &+ bytes >> 3)
   }
 
@@ -46,8 +46,9 @@ extension ReplicatedState {
 
   /// The ``footprint`` plus the most that deleting all keys could add to it.
   ///
-  /// No deletion raises this figure, so a write pays in advance for compacting its key's deletion.
-  /// A deletion of any size then has no compaction to do in its own entry.
+  /// Each entry compacts history in proportion to how much it raises this figure. A write raises it
+  /// by enough to cover the key's later deletion, and no deletion raises it. A deletion of any size
+  /// therefore has no extra compaction to do in its own entry.
   var potentialFootprint: UInt64 {
     let growthPerKey = MVCCStore.changeByteCount - UInt64(KeyRecord.overhead)
     return footprint &+ UInt64(keyspace.tree.liveCount) &* growthPerKey
@@ -167,7 +168,8 @@ extension ReplicatedState {
     return size.addingSaturating(2 &* peakUsage.deletedByteCount)
   }
 
-  /// The time at which the room for deleted data may end, or `nil` if the history doesn't need it.
+  /// The time at which ``defaultHistorySize`` may stop including room for recent deletions, or
+  /// `nil` if the history doesn't need that room.
   var peakUsageDeadline: UInt64? {
     guard keyspace.historyBytes > limits.minHistoryBytes else { return nil }
     return peakUsage.deletedByteCount > 0 ? peakUsage.periodEnd : nil

@@ -3,7 +3,9 @@ import RoostWire
 
 /// The session and identity of the client that sent a command.
 struct Caller {
-  /// The session's slot, or `nil` for a one-shot request.
+  /// The session's slot, or `nil` if the command runs without a session.
+  ///
+  /// A *one-shot* request has no session. It is deduplicated by its ID until its expiry instead.
   var slot: UInt32?
   var session: SessionID = .zero
   var sequence: SequenceNumber = .zero

@@ -119,7 +119,9 @@ extension ReplicatedState {
     let isStored = sessions.withElement(slot) { session in
       session.replies.append(replyTo: sequence, to: &cachedReply)
     }
-    // Asking for the outcome of an outcome wraps the reply again, which could repeat without end.
+    // The reply to `outcome` wraps the original reply and is cached in turn. Limit its size,
+    // because a client could grow it without end by repeatedly asking for the outcome of the last
+    // `outcome`.
     guard cachedReply.count <= Request.byteLimit + 4096 else { throw Failure(.replyTooLarge) }
     if isStored { return ReplyWriter.appendOutcome(of: cachedReply, to: &output.replyBytes) }
     guard mayStoreEssentialReply(in: slot) else { throw Failure(.windowExceeded) }

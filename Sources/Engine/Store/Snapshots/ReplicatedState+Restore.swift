@@ -35,7 +35,8 @@ package struct RestoreSummary: Equatable, Sendable {
 extension ReplicatedState {
   /// The limit for the first revision and fencing token of a new cluster.
   ///
-  /// Lua prints only 14 digits of a number. The clock reaches this limit in 2057.
+  /// Lua scripts print only 14 digits of a number, so they would round a larger value. The value
+  /// that ``counter(at:)`` derives from the wall clock reaches this limit in 2057.
   package static let maxInitialCounter: UInt64 = 99_999_999_999_999
   /// The amount that a restore adds to the revision and the fencing token if the clock is unusable.
   package static let counterJump: UInt64 = 1_000_000_000
@@ -106,8 +107,8 @@ extension ReplicatedState {
 
   /// Replaces an epoch that was lost, along with the revision and the fencing token.
   ///
-  /// `estimate` may be too high, but not too low. The other two matter only if the restore's clock
-  /// is unusable.
+  /// `estimate` may be too high, but not too low. The revision and the fencing token matter only if
+  /// the restore's wall clock is unusable, because the restore otherwise derives them from it.
   package mutating func replaceLostEpoch(with estimate: UInt64) {
     epoch = min(estimate, Self.maxEpoch)
     keyspace.restartHistory(at: max(keyspace.revision, epoch * Self.counterJump))

@@ -168,7 +168,9 @@ extension ReplicatedState {
     }
   }
 
-  /// Returns whether a session is live and belongs to the sender of `request`, which has no ID.
+  /// Returns whether a session is live and belongs to the sender of `request`.
+  ///
+  /// `request` holds the bytes that follow the encoded `RequestIdentity`.
   private func isUsable(
     _ session: SessionID,
     by request: borrowing Span<UInt8>,

@@ -155,7 +155,8 @@ package struct StateDecoder: Sendable {
     guard !hasMore else { return }
     let completePart = machineBuffer
     machineBuffer = []
-    // A salvage may have lost the writer. No member was older than the feature level.
+    // A salvage may have lost the item that identifies the writer. Fall back to the version in the
+    // cluster's feature level, since no member ran an older one.
     let version = state?.machineWriter?.version ?? max(header?.level.level.machine ?? 1, 1)
     try WriterVersion.with(Int(version)) { () throws(WireError) in
       try state?.machine?.restore(completePart)

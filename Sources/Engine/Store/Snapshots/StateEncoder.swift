@@ -22,7 +22,10 @@ package struct StateEncoder: Sendable {
   static let magic: UInt64 = 0x4554_4154_5354_534F
   /// The target chunk size, which the items after the last marker in a chunk may exceed.
   package static let chunkByteCount = 1 << 18
-  /// The target distance between markers, which is how much more than a gap a salvage loses.
+  /// The target distance between markers, in bytes.
+  ///
+  /// A salvage resumes at the first marker after a damaged region, so it can lose about this much
+  /// intact data as well.
   private static let markerInterval = 1 << 14
 
   private var state: ReplicatedState
@@ -154,7 +157,8 @@ package struct StateEncoder: Sendable {
       let hasRecord = records.next { [isBackup] record in
         guard !isBackup || !record.isTombstone else { return }
         if !record.isTombstone { hash = record.hash }
-        // The file's checksums would cover the wrong bytes, so it would look valid but not load.
+        // Check for memory corruption now. The file's checksums would be computed from the corrupt
+        // bytes, so the snapshot would look valid but fail its state hash check when loaded.
         corruption = record.corruption
         Self.appendItem(.records, { record.encodeForSnapshot(into: &$0) }, to: &chunk)
       }

@@ -28,8 +28,9 @@ extension WatchTable {
 
     /// The connection, followed by a checksum of the credential and the options.
     ///
-    /// With keys of many sizes, a client could keep many nearly empty segments allocated. A
-    /// collision only keeps some of that client's own watches from sharing events.
+    /// The checksum gives every key the same size. With keys of many sizes, a client could keep
+    /// many nearly empty ``RecordAllocator`` segments allocated. A collision only keeps some of
+    /// that client's own watches from sharing events.
     fileprivate var key: [UInt8] {
       let shared = credential.encoded() + options
       return connection.bigEndianBytes + UInt64(CRC32C(of: shared.span).value).bigEndianBytes
@@ -46,7 +47,6 @@ extension WatchTable {
 
     init() {}
 
-    /// The number of groups.
     var count: Int { index.count }
     /// The exclusive upper bound of the group IDs.
     var idUpperBound: Int { groups.count }

@@ -64,7 +64,8 @@ extension WatchTable {
     finishReplay(slot, watcher, matchingPositions, position, state, &output)
     scan.didReplay(slot, upTo: position)
     if isSparse { steps -= joinScan(slot, state) }
-    // Moving a watcher from one index to the other costs more than visiting it.
+    // Becoming synced moves a watcher from the history scan's range index to that of the groups,
+    // which costs more than visiting it.
     if watchers[slot]?.isSynced == true { steps -= 6 }
   }
 

@@ -20,7 +20,8 @@ extension WatchTable {
     var matchedPositions: [UInt64] = []
     /// The number of ``matches`` that have been processed.
     var notifiedCount = 0
-    /// The same number for each user, counted only while other users may be waiting.
+    /// The number of groups processed for each user ID, counted only while several users have
+    /// watches and many later changes are waiting for the round.
     var notifiedCountsByUser: [UInt64: Int] = [:]
     /// The position of the change at which matching resumes.
     var scanPosition: UInt64
@@ -187,7 +188,8 @@ extension WatchTable {
     guard watchCountsByUser.count > 1 else { return true }
     let waitingCount = Int(state.keyspace.changes.nextPosition - round.positions.upperBound)
     let waitingRounds = waitingCount / round.positions.count
-    // Moving a group costs about as much as notifying it eight times.
+    // Moving a group to replay costs about as much as notifying it eight times, so it pays off only
+    // if more rounds than that are waiting.
     guard waitingRounds > 8, let user = watchers[group.members[0].slot]?.user else { return true }
     let count = round.notifiedCountsByUser[user, default: 0]
     round.notifiedCountsByUser[user] = count + 1

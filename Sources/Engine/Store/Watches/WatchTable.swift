@@ -96,7 +96,8 @@ package struct WatchTable: Sendable {
   ///
   /// Larger revisions are delivered by history replay, which can pause at any change.
   package var maxChangesPerRevision = 4096
-  /// The number of other keys' changes after which a watcher yields, if many are catching up.
+  /// The number of nonmatching changes after which a watcher's replay yields to the next watcher,
+  /// if many are catching up.
   package var maxMissesPerReplay = 64
   /// The number of lagging watchers below which separate passes are as cheap as a shared one.
   package var minSharedScanCount = 8
