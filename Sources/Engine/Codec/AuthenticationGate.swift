@@ -13,7 +13,8 @@ package struct AuthenticationGate: Sendable {
     /// The codec must send the error and discard the rest of the request without buffering it.
     case rejected(Failure)
     /// The credential is unknown, but it may be a password, or this node's copy of the user table
-    /// may be out of date. Or it is valid, but the server has yet to admit the client.
+    /// may be out of date. Or it is valid, but the server has yet to check the client against its
+    /// user's connection quota.
     ///
     /// The codec must stop parsing, keep the request's header, and ask again when the server calls
     /// ``ConnectionCodec/resume(context:outbox:into:)``.
@@ -58,7 +59,10 @@ package struct AuthenticationGate: Sendable {
 
     package init() {}
 
-    /// Ends the wait, given the token that ``uncheckedLogin`` derives if its password is right.
+    /// Ends the wait for a pending decision.
+    ///
+    /// `passwordToken` is the token derived from the password in ``uncheckedLogin``, or `nil` if
+    /// the password is wrong or there was no login to check.
     package mutating func endWait(passwordToken: [UInt8]? = nil) {
       isPending = false
       if let login = uncheckedLogin.take() { checkedLogin = (login.fingerprint, passwordToken) }

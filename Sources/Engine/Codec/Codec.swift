@@ -115,7 +115,8 @@ package struct CodecRequest: Equatable, Sendable {
   package var retryTimeout = Duration.zero
   /// The request's credential, or `nil` to use the connection's.
   package var credential: Credential?
-  /// Whether a write or a status request needs a user, but none of its permissions.
+  /// Whether the node makes this write or status request on behalf of an authenticated user, so
+  /// that the user's permissions aren't checked.
   ///
   /// The user's quotas, rate limits, and auditing still apply.
   package var isDelegated = false
@@ -257,7 +258,8 @@ package enum RejectionReason: Sendable {
   package static func missingCertificate(in state: ServiceState) -> Self {
     switch state {
     case .serving, .leaderless: .clientCertificateRequired
-    // The members may accept a token, which a node without their users can't know.
+    // The cluster may accept a token in place of a certificate, but an unavailable node may lack
+    // the user table that would show this. Send the client to another node.
     case .unavailable(let code, _, _): .unavailable(code)
     }
   }
@@ -357,7 +359,8 @@ package protocol ConnectionCodec: Sendable {
 
   /// Whether the connection is idle, and its protocol lets a client log in only with a request.
   ///
-  /// Such a client may keep a spare connection to every node, and redial any that is closed.
+  /// Such a client may keep an unused connection to every node, and redial any that is closed. The
+  /// server therefore extends the login deadline of these connections.
   var isSpare: Bool { get }
 
   /// Whether a client's request is waiting for a message from a worker.
@@ -365,7 +368,8 @@ package protocol ConnectionCodec: Sendable {
 
   /// Returns whether the client must be disconnected if the node stays in `state`.
   ///
-  /// A client that only waits for events sends nothing that could fail, so it would never move.
+  /// A client that only waits for events sends no request that could fail, so it wouldn't otherwise
+  /// switch to another node.
   func mustLeave(_ state: ServiceState) -> Bool
 
   /// Stores the payload of a ``CodecMessage``, after which the server resumes the codec.

@@ -14,7 +14,8 @@ struct EntryApplier: Sendable {
   private var isLoadRequested = false
   /// The commit index at the time when the last snapshot finished loading.
   private var committedAtLoad = LogIndex.zero
-  /// The entry that this process must not apply, because it may have crashed earlier ones.
+  /// The entry before which applying halts, because it may have crashed this node in an earlier
+  /// run.
   var haltIndex: LogIndex?
 
   init(applied: LogIndex) {

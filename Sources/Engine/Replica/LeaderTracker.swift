@@ -3,12 +3,16 @@ import RoostRaft
 
 /// Tracks leadership changes, contact with the leader, and how stale the local state may be.
 ///
-/// A commit index counts from the time at which its message was sent, which is long before it is
-/// read after a pause or on a saturated link. The heartbeats' rounds are timestamps, which show how
-/// far apart they were sent. Messages can also seem late because the clocks drift or the leader is
-/// new. A read index request tells these apart, because its reply can't be older than the request.
+/// A leader's commit index shows what was committed when its message was sent. After a pause or on
+/// a saturated link, that can be long before this node reads the message. Heartbeat round numbers
+/// are timestamps on the leader's clock, so the tracker estimates send times from their
+/// differences.
+///
+/// Messages can also seem late because the clocks drift or the leader is new. To tell this from a
+/// real delay, the node sends a *probe*: a read index request, whose reply can't be older than the
+/// request. A quick reply moves the estimate forward.
 struct LeaderTracker: Sendable {
-  /// The part of a read index request's duration that is put down to distance.
+  /// The part of a probe's round trip that is attributed to network latency instead of a backlog.
   private static let roundTripAllowance = Duration.milliseconds(500)
 
   /// The nanoseconds after a heartbeat for which later messages count as being on time.

@@ -24,7 +24,8 @@ extension PeerReport {
   /// The largest storage quota that the member can support, or 0 if it is unknown.
   var supportedQuota: UInt64 { attachment >> 3 }
 
-  /// The member's disk space, whose shortage makes it a worse leader.
+  /// The member's disk space, which is stored as its leadership penalty so that Raft prefers to
+  /// transfer leadership to members with more space.
   var diskSpace: DiskSpaceLevel {
     get { DiskSpaceLevel(rawValue: 3 - min(leadershipPenalty, 3)) ?? .exhausted }
     set { leadershipPenalty = 3 - newValue.rawValue }

@@ -63,7 +63,9 @@ package struct Replica: Sendable {
   var reads = ReadTable()
   var forwards: ForwardTable
   var electionHold = ElectionHold()
-  /// The writes that have failed but haven't been answered, with at most one entry's in each group.
+  /// The writes that have failed but haven't been answered.
+  ///
+  /// Each element holds the waiters of at most one log entry.
   var failedWrites = ReleasingQueue<(waiters: ArraySlice<Waiter>, failure: Failure)>()
   /// The current turn's budget for answering or resubmitting requests whose wait has ended.
   ///
@@ -382,11 +384,16 @@ package struct Replica: Sendable {
     proposeTimeAdvance(now: now)
   }
 
-  /// Updates what admission and Raft's decisions depend on, and starts a snapshot if one is due.
+  /// Updates the disk space levels, this node's report to the leader, and the Raft settings that
+  /// depend on the state.
   ///
-  /// These must never be stale, so applying entries updates them without waiting for maintenance.
+  /// Also starts a snapshot if one is due.
+  ///
+  /// Request admission and Raft's decisions depend on these values, so applying entries updates
+  /// them without waiting for maintenance.
   private mutating func updateCondition(now: Instant, into effects: inout ReplicaEffects) {
-    // Renewals are rejected during a halt, so sessions and leases would expire.
+    // A halted leader rejects renewals, so sessions and leases would expire if cluster time kept
+    // advancing.
     consensus.isClockPaused = isHalted
     if state.level != .first { consensus.minFeatureLevel = state.level.rawValue }
     updateDiskSpace(now: now, into: &effects)
@@ -574,7 +581,8 @@ package struct Replica: Sendable {
       snapshotScheduler.didApply(byteCount: entry.byteCount)
       disk.didApply(byteCount: entry.byteCount)
       if entry.kind != .requests || isHalted { scheduleMaintenance() }
-      // Snapshots and backups need a turn that ends between two entries.
+      // Snapshots and backups can start only between entries. Exhaust the budget after an entry
+      // that took several steps, so that they can start before the next one does.
       if resumedEntry != nil { budget.spent = max(budget.spent, budget.limit) }
       if shouldYieldToWatches { return }
     }

@@ -26,7 +26,8 @@ struct ServiceMonitor: Sendable {
   private static let stallTimeout: UInt64 = 2_000_000_000
   /// The nanoseconds between two turns beyond which the process is assumed to have been stopped.
   ///
-  /// That time doesn't count, because the messages that end the condition may be waiting.
+  /// Time beyond this limit doesn't count toward being stuck or leaderless, because the leader's
+  /// messages may have arrived during the pause and still be unread.
   private static let maxTurnInterval: UInt64 = 500_000_000
 
   private(set) var state = ServiceState.serving
@@ -68,7 +69,8 @@ struct ServiceMonitor: Sendable {
       let since = now.earlier(by: errorNanoseconds)
       state = .unavailable(error, since: since, isDiskFull: observation.isDiskFull)
     } else if isStuck, leaderlessNanoseconds < Self.stallTimeout {
-      // An election is no reason to take clients back.
+      // A stuck node stays unavailable through a brief election. Reporting it as leaderless would
+      // let it accept clients again before it has caught up.
       let since = now.earlier(by: stallNanoseconds)
       state = .unavailable(.replicaTooStale, since: since, isDiskFull: observation.isDiskFull)
     } else {
@@ -141,8 +143,10 @@ extension Replica {
 
   /// Returns the error for a native client's write, if this node is unavailable.
   ///
-  /// A stuck node could forward it, but its clients would then keep locks that they can't use. The
-  /// same goes for a lagging follower and the clients in its process, which can't leave it.
+  /// A stuck node could forward the write to the leader. Its clients would then keep renewing locks
+  /// that they can't use, because the node isn't applying entries. The same goes for in-process
+  /// clients of a lagging follower, which can't switch to another node. Writes that only give up
+  /// locks are exempt.
   package func serviceError(forWrite header: RequestHeader, isInProcess: Bool) -> ErrorCode? {
     #if INJECTED_BUGS
     if injectedBug == .stuckNodeForwardsWrites { return nil }

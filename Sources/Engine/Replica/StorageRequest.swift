@@ -26,7 +26,8 @@ package enum StorageRequest: Sendable {
   case retry
   /// Start or stop using small segments and removing all files that aren't essential.
   case conserveSpace(Bool)
-  /// Start the background file checks that are due, and confirm the last write of an idle log.
+  /// Start the background file checks that are due. If the log is idle, also append a confirmation,
+  /// which records that the last write is durable.
   case scrub(now: Instant)
   /// Run a closure in the background, because it encodes the application's state machine.
   indirect case compute(@Sendable () -> StorageCompletion)

@@ -145,7 +145,8 @@ package final class Storage {
     return true
   }
 
-  /// Completes a status that has only the new findings, and adds it as a result if it is news.
+  /// Adds the journal's totals to `findings`, and emits the status as a result if it has new
+  /// findings or the totals have changed.
   private func report(_ findings: ScrubStatus) {
     var status = findings
     status.scrubbedByteCount = journal.scrubbedByteCount

@@ -143,14 +143,16 @@ extension Replica {
       do {
         return .members([try beginReplacement(replacement, now: now)])
       } catch {
-        // An error for a later membership says nothing about an earlier attempt.
+        // If the membership has changed since the request's version, an earlier attempt at this
+        // request may have succeeded. Report the change instead of an error that implies otherwise.
         try Self.require(replacement.version, toBe: consensus.membership.version)
         throw error
       }
     }
   }
 
-  /// Throws unless a request names the current term or version, or replaces any.
+  /// Throws unless the term or version that a request expects is current, or is 0 to skip the
+  /// check.
   private static func require(_ expected: UInt64, toBe current: UInt64) throws(Failure) {
     guard expected == 0 || expected == current else {
       throw Failure(.clusterStateChanged, detail: current)

@@ -35,7 +35,8 @@ extension Replica {
   func hasStalePermissions(for credential: Credential, isStatus: Bool = false) -> Bool {
     let change = isStatus || lastLostEntry == .start ? lastRecoveredAuthChange : lastLostEntry
     guard applied < change.index, credential != .owner else { return false }
-    // If an earlier index was committed in a later term, the change was overwritten.
+    // Terms never decrease along the log. If the last applied entry precedes the change but has a
+    // later term, the change was overwritten.
     return consensus.snapshotMetadata(at: applied).map { $0.term <= change.term } ?? true
   }
 

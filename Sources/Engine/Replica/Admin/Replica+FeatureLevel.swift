@@ -6,7 +6,8 @@ package import RoostWire
 /// Feature level negotiation.
 ///
 /// The leader raises the log's feature level only when every member supports the new level, so no
-/// member encounters an unknown command.
+/// member encounters an unknown command. An admin can *hold* the level, which stops the leader from
+/// raising it so that members can still be downgraded.
 extension Replica {
   /// Whether the log uses features that this binary doesn't support.
   var isOutdated: Bool { !features.level.covers(state.level) }

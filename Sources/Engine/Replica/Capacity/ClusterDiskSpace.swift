@@ -58,8 +58,8 @@ struct ClusterDiskSpace: Sendable {
 
   /// Returns whether a leader with the given level should hand over to a member with more space.
   ///
-  /// Disks of equal size run low at almost the same time, so a leader that is only low first waits
-  /// to see whether the others follow.
+  /// Disks of equal size run low at almost the same time. A leader at the `low` level therefore
+  /// first waits to see whether the others run low too, which would make a transfer pointless.
   mutating func isTransferDue(at level: DiskSpaceLevel, now: Instant) -> Bool {
     let deadline = nextTransfer ?? now.advanced(by: level == .low ? .seconds(1) : .zero)
     nextTransfer = level < quorumLevel ? deadline : nil

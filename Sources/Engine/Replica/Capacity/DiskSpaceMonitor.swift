@@ -108,7 +108,9 @@ struct DiskSpaceMonitor: Sendable {
 
   /// Recomputes ``level`` from the latest measurement and the size of the state.
   ///
-  /// While a snapshot is being saved, the space that the old one takes is about to be freed again.
+  /// The old and new snapshots both take space during a save, but only until the old one is
+  /// removed. The monitor therefore ignores drops in the measured free space during a save and
+  /// shortly after.
   mutating func update(estimate: Int, hasMachine: Bool, isSaving: Bool, now: Instant) {
     self.estimate = estimate
     self.hasMachine = hasMachine

@@ -21,7 +21,8 @@ struct QuotaMonitor: Sendable {
     var member: NodeID
     /// Whether the usage has exceeded the quota ever since that was lowered.
     ///
-    /// A store that merely filled up exceeds it too, by one command, so the usage can't tell.
+    /// Comparing the usage with the quota can't show this, because a store that fills up normally
+    /// also exceeds its quota, by up to one command.
     var isBelowUsage: Bool
     /// The lowest limit among the other voters, or 0 if there is none.
     ///

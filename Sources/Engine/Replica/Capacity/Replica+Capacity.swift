@@ -30,7 +30,8 @@ extension Replica {
       return canAccept || !header.mayGrowStore(request) ? nil : Failure(.busy)
     }
     if header.mayGrowStore(request) { return Failure(.diskFull) }
-    // Recurring commands would leave no space to delete keys.
+    // Clients send recurring commands indefinitely, which would use up the log space that is needed
+    // to delete keys.
     return level < .low && header.traits.isRecurring ? Failure(.diskFull) : nil
   }
 

@@ -75,7 +75,9 @@ struct DivergenceDetector: Sendable {
   /// The last index at which the state machines of all reachable members were equal.
   private var lastMachineIndex = LogIndex.zero
   private var nextMachineComparison = Instant(nanoseconds: 0)
-  /// The time until which a leader's notice of a split holds, which lets its successor find it too.
+  /// The time at which a leader's notice of a split expires, or `nil` if there is no notice.
+  ///
+  /// The notice outlasts an election, so that the next leader has time to detect the split itself.
   private var splitNoticeExpiry: Instant?
   /// The earliest time to tell the other members again about a halt or a split.
   private var nextNotice = Instant(nanoseconds: 0)

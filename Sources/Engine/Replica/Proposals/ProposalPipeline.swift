@@ -21,9 +21,10 @@ package struct ProposalPipeline: Sendable {
 
   /// The work that proposed entries may need in total, which bounds how long a renewal waits.
   package var unappliedWorkTarget = 16 << 20
-  /// The most by which worst-case estimates are discounted while requests turn out to be cheap.
+  /// The upper limit of `discount`, unless the memory budget requires a lower one.
   private static let defaultMaxDiscount = 32
-  /// The maximum number of empty entries in one log write, unless new keys need more.
+  /// The maximum number of empty entries in one log write, not counting those needed to expire
+  /// newly written keys.
   package var cleanupEntryLimit = 64
 
   package var batch = OpenBatch()
@@ -31,6 +32,9 @@ package struct ProposalPipeline: Sendable {
   package private(set) var batchDeadline: Instant?
   private var lastWriteTime = Instant(nanoseconds: 0)
   /// The ratio of worst-case to actual work in recently applied entries.
+  ///
+  /// The pipeline knows only a request's worst-case work in advance. It multiplies its work limits
+  /// by this ratio, so that it proposes more requests at once while they turn out to be cheap.
   private var discount = Self.defaultMaxDiscount
   private var maxDiscount = Self.defaultMaxDiscount
   /// The proposed entries that haven't been applied, in log order.
@@ -54,7 +58,10 @@ package struct ProposalPipeline: Sendable {
   /// Whether no request is batched and no proposal is waiting to be applied.
   var isEmpty: Bool { batch.isEmpty && proposedBatches.isEmpty }
   var hasBatch: Bool { !batch.isEmpty }
-  /// Whether the batch has requests that wait neither for others nor for earlier entries to apply.
+  /// Whether the batch has requests that can be proposed now.
+  ///
+  /// A batch of background renewals waits until ``batchDeadline`` to share a log write. Expensive
+  /// requests wait while the unapplied entries use up the work limit.
   var hasProposableRequests: Bool {
     guard batchDeadline == nil else { return false }
     return batch.hasRenewals || hasBatch && (batch.nextChunkWork == 0 || availableWork > 0)
@@ -211,7 +218,9 @@ package struct ProposalPipeline: Sendable {
   ///
   /// Each entry does a fixed amount of cleanup, so one entry per log write would tie its rate to
   /// the disk's latency. The number doubles while the backlog lasts, which wastes at most half of
-  /// them. Its limit grows by the `demand` of the writes since the last call.
+  /// them. `demand` is a running total of the empty entries needed to expire the keys written so
+  /// far. Its growth since the last call is added to the limit, so that cleanup keeps up with
+  /// writes.
   mutating func takeCleanupEntryCount(hasBacklog: Bool, demand: Int) -> Int {
     let limit = cleanupEntryLimit + max(demand - lastCleanupDemand, 0)
     lastCleanupDemand = demand
@@ -297,7 +306,8 @@ package struct OpenBatch: Sendable {
   private(set) var worstCaseWork = 0
   /// Whether a request changes users or permissions.
   ///
-  /// This flag is set only if the node runs an application-defined state machine.
+  /// Unless the node runs an application-defined state machine, this flag is set only by
+  /// ``Replica/willProposeAuthChange()``, for a request that enables auth.
   var hasAuthChange = false
 
   var isEmpty: Bool { byteCount == 0 }

@@ -71,8 +71,10 @@ struct ForwardTable: Sendable {
 
   /// Gives up on the requests unless they went to the current leader, which is 0 if unknown.
   ///
-  /// On a saturated link, lost packets cause pre-votes that end with the same leader. Resending a
-  /// large request would cause the next one, so the requests then wait until ``minExpiry``.
+  /// On a saturated link, lost packets cause pre-votes, during which the leader is unknown but
+  /// doesn't change. Resending a large request would saturate the link and cause another pre-vote.
+  /// While a large request is pending and the leader is unknown, the requests are therefore kept
+  /// until ``minExpiry``.
   mutating func update(leader: NodeID, now: Instant) {
     guard leader != self.leader else { return }
     if leader == .zero, now < minExpiry, items[lastLargeCorrelationID] != nil { return }
@@ -305,7 +307,7 @@ extension Replica {
     proposals.add(header, rejected.span, of: sender, from: waiter)
   }
 
-  /// Whether this node knows a leader and has no failure hint for it.
+  /// Whether this node knows a leader and doesn't suspect that the leader's process has exited.
   var hasUsableLeader: Bool { leader != .zero && !consensus.suspectsLeader }
 
   /// Updates the hold, and resubmits the held writes once it has ended.
@@ -340,7 +342,8 @@ extension Replica {
     }
     if !forwards.isEmpty { forwards.update(leader: leader, now: now) }
     guard now >= forwards.nextExpiry else { return }
-    // The leader may still be sending the entries to the other members, at 1 Mbit/s in total.
+    // The leader may still be sending the uncommitted entries to the other members. Extend the
+    // timeouts by the time that this would take at 1 Mbit/s in total, or one microsecond per bit.
     let bitCount = 8 * consensus.uncommittedByteCount * consensus.membership.members.count
     let grace = min(Duration.microseconds(bitCount), .seconds(30))
     while let lost = forwards.popLost(now: now, grace: grace, &waiterBudget) {

@@ -29,7 +29,7 @@ package struct ReadyQueries: Sendable {
   }
 }
 
-/// A query that needs no read index and is waiting for its client to read.
+/// A query that needs no read index and is waiting until there is room for its reply.
 package struct DeferredQuery: Sendable {
   /// The consistency level, followed by the query.
   package let bytes: [UInt8]
@@ -158,7 +158,7 @@ struct ReadTable: Sendable {
     }
     if watchSerials[connection]?[id]?.isEmpty == true { watchSerials[connection]?[id] = nil }
     if watchSerials[connection]?.isEmpty == true { watchSerials[connection] = nil }
-    // A dictionary keeps its capacity, which nobody would be charged for.
+    // Release the dictionary's capacity, which no client's memory accounting covers.
     if watches.isEmpty { watches = [:] }
     return watch
   }
@@ -186,7 +186,10 @@ struct ReadTable: Sendable {
 
 /// Reads, which are served from the local state once it meets their consistency level.
 extension Replica {
-  /// The lag in both time and entries beyond which a follower doesn't hold linearizable reads.
+  /// The lag beyond which a follower fails linearizable reads instead of making them wait.
+  ///
+  /// A read fails only if both the state's staleness and the distance from the applied index to the
+  /// read index exceed their limits.
   private static let maxReadLag: (nanoseconds: UInt64, entries: UInt64) = (1_000_000_000, 16)
 
   /// Returns whether a query is served immediately instead of waiting for a read index.
@@ -302,7 +305,8 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) -> Int {
-    // Until a restarted node applies its log, all keys appear to be missing. Health checks pass.
+    // Until a restarted node applies its log, all keys appear to be missing, so reject the query.
+    // Status queries are exempt, so that health checks pass.
     let lacksState =
       applied == .zero && consensus.lastIndex > .zero && Self.decodeQuery(bytes) != .status
     guard !lacksState, !hasStalePermissions(for: client.credential) else {

@@ -7,8 +7,9 @@ extension Replica {
   /// Handles a request to create a watch.
   ///
   /// A watch without a start revision first obtains a read index, so it never reports changes that
-  /// committed before the request. So does any watch while the permissions may be stale, and one
-  /// that starts ahead of this node, which fails only if it is ahead of the whole cluster.
+  /// committed before the request. Any watch does the same while the permissions may be stale. So
+  /// does one whose start revision is ahead of this node, so that it fails only if that revision is
+  /// ahead of the whole cluster.
   package mutating func handleWatchRequest(
     _ bytes: borrowing Span<UInt8>,
     from client: ClientTicket,

@@ -188,7 +188,6 @@ extension Replica {
     )
   }
 
-  /// Records that a snapshot is durable.
   private mutating func didSaveSnapshot(_ snapshot: SnapshotDescriptor) {
     consensus.didSaveSnapshot(snapshot)
     disk.didSave(byteCount: Int(snapshot.byteCount))
@@ -229,7 +228,9 @@ extension Replica {
     return state.releaseData()
   }
 
-  /// Starts loading a received snapshot, once no save of the old state keeps that in memory.
+  /// Starts loading a received snapshot, unless a save is running.
+  ///
+  /// A save keeps the old state in memory, so loading during one would need room for both states.
   mutating func loadSnapshotIfNeeded(into effects: inout ReplicaEffects) {
     guard isLoadingState, !isSavingSnapshot, let snapshot = applier.takeSnapshotToLoad() else {
       return

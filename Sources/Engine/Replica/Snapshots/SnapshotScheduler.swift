@@ -64,7 +64,7 @@ struct SnapshotScheduler: Sendable {
   /// Records that a follower needs a new snapshot.
   mutating func request() { isRequested = true }
 
-  /// Records that a save can't start, and returns whether that is news.
+  /// Records that a save can't start, and returns `true` only the first time since a save began.
   mutating func didPostpone() -> Bool {
     defer { isPostponed = true }
     return !isPostponed
