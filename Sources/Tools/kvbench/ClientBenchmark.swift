@@ -25,7 +25,8 @@ enum ClientBenchmark {
     guard commandLine.count == 3, let count = Int(commandLine[1]), count >= 0 else {
       throw UsageError("expected a call, a count, and an endpoint or a directory")
     }
-    let (name, target) = (commandLine[0], commandLine[2])
+    let name = commandLine[0]
+    let target = commandLine[2]
     guard name != "apply" else { return try await apply(count, in: target) }
     try await ClusterClient.with(ClientConfiguration(endpoints: [target])) { cluster in
       let bytes = name == "bytes" ? [UInt8](repeating: 1, count: 1_000_000) : value
