@@ -138,5 +138,5 @@ def test_stopping_leader_serves_new_redis_clients(nodes, tmp_path):
     with stopping_slowly(nodes, leader, tmp_path / "events"):
         others = [nodes.direct_access(index) for index in range(3) if index != leader]
         _, port = others[0].redis().call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "roost")
-        (master,) = [access for access in others if access.address[1] == int(port)]
+        (master,) = [access for access in others if access.address[1] == int(port.value)]
         assert master.redis().call("SET", "deploy", "me") == b"OK"
