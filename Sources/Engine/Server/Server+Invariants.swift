@@ -9,7 +9,11 @@ extension Server {
   /// This visits every connection, and is valid only at the end of a turn.
   package var invariantViolation: String? {
     let ids = connections.ids(in: 0..<connections.slotCount)
-    if let imbalance = memory.imbalance(with: ids.map { connections[$0].charge }) {
+    let charges = ids.map { connections[$0].charge }
+    if let imbalance = memory.ledger.imbalance(
+      connections: charges,
+      orphans: memory.orphans.charges
+    ) {
       return imbalance
     }
     if let violation = requestViolation(among: ids) { return violation }
@@ -23,7 +27,7 @@ extension Server {
   }
 
   private func requestViolation(among ids: [ConnectionID]) -> String? {
-    let orphaned = memory.orphanedByteCount
+    let orphaned = memory.orphans.byteCount
     let byteCount = ids.reduce(orphaned) { $0 + connections[$1].flow.window.reservedByteCount }
     guard byteCount == memory.requestByteCount else {
       return "requests of \(byteCount) bytes are counted as \(memory.requestByteCount)"
@@ -55,7 +59,7 @@ extension Server {
       return isQueued ? nil : "is marked as scheduled, but the scheduler is idle"
     }
     // The end of a backlog widens the window, which the connection notices at its next reply.
-    let narrowWindow = min(settings.outboxByteLimit, memory.allowance)
+    let narrowWindow = min(settings.outboxByteLimit, memory.limits.allowance)
     var flow = connections[id].flow
     guard !connections[id].admission.isClosing, !flow.isWaitingForMemory,
       flow.window.isOpen(bytes: narrowWindow, requests: .max)

@@ -108,7 +108,7 @@ extension Server {
 
   /// Returns whether there is memory for a reply, and otherwise makes the connection wait for it.
   private mutating func admitReply(of byteCount: Int, on id: ConnectionID) -> Bool {
-    let isTooLarge = byteCount > memory.allowance && !hasUnrestrictedMemory(id)
+    let isTooLarge = byteCount > memory.limits.allowance && !hasUnrestrictedMemory(id)
     connections[id].flow.didMeasureReply(isTooLarge: isTooLarge)
     return !isTooLarge
   }

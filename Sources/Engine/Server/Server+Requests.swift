@@ -35,7 +35,7 @@ extension Server {
       ticket.reservedByteCount = body.count + RequestWindow.requestOverhead
       ticket.isExpensive = header?.mayBeExpensive ?? (request.kind == .clusterStatus)
       connections[id].flow.didBegin(ticket)
-      memory.requestByteCount += ticket.reservedByteCount
+      memory.didBeginRequest(byteCount: ticket.reservedByteCount)
       if request.kind == .watch {
         connections[id].retained.pendingWatchByteCount += ticket.watchByteCount
       }
@@ -271,8 +271,7 @@ extension Server {
   /// Releases the resources of a request whose connection has closed.
   mutating func completeWithoutReply(_ ticket: ClientTicket) {
     if let sequence = ticket.nodeSequence { nodeSessions.release(sequence) }
-    memory.requestByteCount -= ticket.reservedByteCount
-    memory.releaseRequest(
+    memory.didFinishOrphanedRequest(
       byteCount: ticket.reservedByteCount,
       of: ConnectionID(token: ticket.connection)
     )
@@ -305,7 +304,7 @@ extension Server {
   private mutating func release(_ ticket: ClientTicket, replyByteCount: Int) {
     let id = ConnectionID(token: ticket.connection)
     connections[id].flow.didFinish(ticket, replyByteCount: replyByteCount, now: now)
-    memory.requestByteCount -= ticket.reservedByteCount
+    memory.didFinishRequest(byteCount: ticket.reservedByteCount)
     if ticket.frameKind == .watch {
       connections[id].retained.pendingWatchByteCount -= ticket.watchByteCount
     }

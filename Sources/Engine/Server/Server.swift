@@ -42,13 +42,8 @@ package struct Server: Sendable {
   var connections = ConnectionTable()
   var scheduler: ConnectionScheduler
   var memory: ClientMemoryPool
-  /// The times before which searching for connections to evict is pointless.
-  var nextEviction = (strangers: Instant(nanoseconds: 0), users: Instant(nanoseconds: 0))
-  /// The evictions in progress.
-  var evictions: [Eviction] = []
+  var evictor = Evictor()
   var memoryGuard = MemoryGuard()
-  /// The commit index, and the time since which writes of closed connections have piled up at it.
-  var orphanedBacklog: (commitIndex: LogIndex, since: Instant)?
   /// The periodic check of all connections, or `nil` between two checks.
   var sweep: ConnectionScan?
   var peers: PeerTransport
@@ -184,7 +179,7 @@ package struct Server: Sendable {
 
   /// The latest time at which the driver must begin the next turn.
   package var nextDeadline: Instant {
-    guard !connections.hasPendingSends, !scheduler.hasPendingWork, sweep == nil, evictions.isEmpty
+    guard !connections.hasPendingSends, !scheduler.hasPendingWork, sweep == nil, evictor.count == 0
     else { return Instant(nanoseconds: 0) }
     return min(
       replica.nextDeadline,

@@ -41,7 +41,7 @@ import Testing
     #expect(node.driver.closed.isEmpty)
     for id in ids { node.driver.node.disconnect(id) }
     node.wait(seconds: 1)
-    #expect(node.driver.server.memory.stateByteCount == Server.connectionByteCount)
+    #expect(node.driver.server.memory.ledger.stateByteCount == Server.connectionByteCount)
   }
 
   // Invariants: I5.
@@ -67,7 +67,9 @@ import Testing
       )
       node.settle()
     }
-    #expect((Self.limit...6 * Self.limit).contains(node.driver.server.memory.byteCount))
+    #expect(
+      (Self.limit...6 * Self.limit).contains(node.driver.server.memory.ledger.bufferByteCount)
+    )
     #expect(try node.exchange(node.frame(.put("a")), on: node.connect(as: "app")).count == 1)
   }
 
@@ -144,7 +146,9 @@ import Testing
       return node.takeText(on: id)
     }
     #expect([replies[0], replies[7]].map { $0.contains("memory for") } == [false, true])
-    #expect(node.driver.server.memory.stateByteCount < Self.limit && node.driver.closed.isEmpty)
+    #expect(
+      node.driver.server.memory.ledger.stateByteCount < Self.limit && node.driver.closed.isEmpty
+    )
   }
 
   @Test mutating func closesOnlyUserThatOutgrowsItsShare() throws {
@@ -153,7 +157,7 @@ import Testing
     let ids = try (0..<60).map { _ in try node.connect(as: "reader") }
     let partial = Array(node.frame(.put("a", byteCount: 20_000)).prefix(15_000))
     for id in ids { _ = try node.exchange(partial, on: id) }
-    #expect(node.driver.server.memory.stateByteCount <= Self.limit)
+    #expect(node.driver.server.memory.ledger.stateByteCount <= Self.limit)
     #expect(!node.driver.closed.isEmpty && Set(node.driver.closed).isSubset(of: ids))
   }
 
@@ -171,7 +175,7 @@ import Testing
     let upload = node.frame(.put("a", byteCount: 1_000_000))
     for id in ids { node.driver.receive(Array(upload.prefix(900_000)), on: id) }
     node.settle()
-    #expect(node.driver.server.memory.byteCount < 4 * Self.limit)
+    #expect(node.driver.server.memory.ledger.bufferByteCount < 4 * Self.limit)
     #expect(try node.exchange(upload, on: node.connect(as: "app")).map(\.errorCode) == [nil])
   }
 
@@ -187,7 +191,7 @@ import Testing
     let byteCount = node.driver.takeSent(on: id).count
     #expect((2_000_000..<12_000_000).contains(byteCount))
     node.wait(seconds: 12)
-    #expect(node.driver.closed == [id] && node.driver.server.memory.byteCount == 0)
+    #expect(node.driver.closed == [id] && node.driver.server.memory.ledger.bufferByteCount == 0)
   }
 
   @Test(.slow) mutating func longTransactionsOfStalledGRPCClientTakeTurns() throws {
@@ -199,13 +203,13 @@ import Testing
     let calls = GRPCFrames.calls(.transaction, message, count: 20)
     node.driver.receive(GRPCFrames.preface(window: 0) + calls, on: try node.open(sending: ""))
     node.wait(seconds: 1)
-    #expect((1 << 20..<6 << 20).contains(node.driver.server.memory.byteCount))
+    #expect((1 << 20..<6 << 20).contains(node.driver.server.memory.ledger.bufferByteCount))
   }
 
   @Test func smallUserHasBufferRoomHoweverMuchOthersHold() {
     var pool = ClientMemoryPool(node.driver.server.settings)
-    let ids = [1, 2].map { pool.account(of: ClientMemoryPool.User(id: $0, isAdmin: false)) }
-    pool.add(MemoryCharge(account: ids[0], bufferByteCount: 4 * pool.byteLimit))
+    let ids = [1, 2].map { pool.account(of: MemoryLedger.User(id: $0, isAdmin: false)) }
+    pool.add(MemoryCharge(account: ids[0], bufferByteCount: 4 * pool.limits.buffers))
     #expect(ids.map(pool.hasBufferRoom) == [false, true])
   }
 
@@ -231,7 +235,7 @@ import Testing
     for id in stalled { _ = try node.exchange(.gets("a", count: 10), on: id) }
     let writer = try node.connect(as: "app")
     let write = node.frame(.put("a2", byteCount: 50_000))
-    #expect(node.driver.server.memory.isFull)
+    #expect(node.driver.server.memory.areBuffersFull)
     #expect(try node.exchange(write, on: writer).map(\.errorCode) == [nil])
   }
 

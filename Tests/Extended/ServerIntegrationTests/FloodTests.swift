@@ -100,7 +100,7 @@ import Testing
     let flood = Self.accept(100, on: &node.driver)
     for _ in 0..<200 {
       _ = Self.turn(&node.driver, flood: flood, nanoseconds: 100_000, isAnswered: false)
-      try #require(node.driver.server.memory.stateByteCount(of: .strangers) <= 1 << 20)
+      try #require(node.driver.server.memory.ledger[.strangers].stateByteCount <= 1 << 20)
     }
     node.wait(seconds: 1)
     for id in [user, try node.connect(as: "app")] {
@@ -127,7 +127,7 @@ import Testing
     #expect((1 << 20...2 << 20).contains(unread))
     node.wait(seconds: 4)
     #expect(node.driver.server.replica.state.revision == Revision(2))
-    #expect(node.driver.server.memory.stateByteCount(of: .sockets) == 0)
+    #expect(node.driver.server.memory.ledger[.sockets].stateByteCount == 0)
   }
 
   @Test(arguments: [false, true])
@@ -136,7 +136,7 @@ import Testing
     node.driver.node.unacknowledgedByteCount = 50_000
     let id = try node.open(sending: "GET /v1/openapi.json HTTP/1.0\r\nHost: localhost\r\n\r\n")
     node.wait(seconds: 2)
-    #expect(node.driver.server.memory.stateByteCount(of: .sockets) == 50_000)
+    #expect(node.driver.server.memory.ledger[.sockets].stateByteCount == 50_000)
     if reads { node.driver.node.unacknowledgedByteCount = 0 }
     var limit = Int.max
     for _ in 0..<(reads ? 1 : 31) {
@@ -167,7 +167,7 @@ import Testing
       node.driver.receive(.gets("a"), on: user)
       #expect(Self.turn(&node.driver, flood: []).contains(user))
       #expect(node.driver.server.turnWork <= node.driver.server.maxTurnWork)
-      #expect(node.driver.server.memory.stateByteCount(of: .sockets) < 3 * 64 * input.count)
+      #expect(node.driver.server.memory.ledger[.sockets].stateByteCount < 3 * 64 * input.count)
     }
   }
 

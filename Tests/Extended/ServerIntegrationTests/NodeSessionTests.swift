@@ -76,11 +76,14 @@ import Testing
     var count = 0
     let user = try #require(sessions.waitingUsers.first)
     while sessions.popWaiting(of: user) != nil { count += 1 }
-    #expect((4...10).contains(count) && node.driver.server.memory.byteCount > count * 1_000_000)
+    #expect(
+      (4...10).contains(count)
+        && node.driver.server.memory.ledger.bufferByteCount > count * 1_000_000
+    )
     // The writes must outlast a short stall, but not stay for as long as the disk hangs.
     node.wait(seconds: 8)
-    #expect(node.driver.server.memory.byteCount > count * 1_000_000)
+    #expect(node.driver.server.memory.ledger.bufferByteCount > count * 1_000_000)
     node.wait(seconds: 4)
-    #expect(node.driver.server.memory.byteCount == 0)
+    #expect(node.driver.server.memory.ledger.bufferByteCount == 0)
   }
 }

@@ -57,7 +57,7 @@ struct ConnectionScheduler: Sendable {
   private var queues = [Queue](repeating: Queue(), count: AccountID.strangers.index + 1)
   /// The queue of ``AccountID/newcomers``.
   private var newcomers = NewcomerQueue()
-  private var admitsNewcomers = true
+  private var readsNewcomers = true
   private var waitingAccounts = FIFOQueue<AccountID>()
   /// The accounts that have had their part of this turn and still have work.
   private var servedAccounts: [AccountID] = []
@@ -139,9 +139,9 @@ struct ConnectionScheduler: Sendable {
   }
 
   /// Starts or stops serving the connections that haven't been answered yet.
-  mutating func setAdmitsNewcomers(_ admits: Bool) {
-    admitsNewcomers = admits
-    if admits, !newcomers.isEmpty { activate(.newcomers) }
+  mutating func setReadsNewcomers(_ reads: Bool) {
+    readsNewcomers = reads
+    if reads, !newcomers.isEmpty { activate(.newcomers) }
   }
 
   mutating func nextMember() -> ConnectionID? { members.popFirst() }
@@ -177,7 +177,7 @@ struct ConnectionScheduler: Sendable {
     queues[index].debt = min(max(spent - visit.end, 0), Self.maxDebt)
     let isIdle =
       visit.account == .newcomers
-      ? newcomers.isEmpty || !admitsNewcomers
+      ? newcomers.isEmpty || !readsNewcomers
       : queues[index].renewing.isEmpty && queues[index].light.isEmpty && queues[index].heavy.isEmpty
     if isIdle { queues[index].isActive = false } else { servedAccounts.append(visit.account) }
   }
@@ -186,7 +186,7 @@ struct ConnectionScheduler: Sendable {
   ///
   /// The lower classes each go first in one of every four turns, so that they can't starve.
   private mutating func nextClient(in visit: Visit) -> ConnectionID? {
-    guard visit.account != .newcomers else { return admitsNewcomers ? newcomers.pop() : nil }
+    guard visit.account != .newcomers else { return readsNewcomers ? newcomers.pop() : nil }
     let index = visit.account.index
     if turn % 4 == 0, let id = nextHeavyClient(index) { return id }
     if turn % 4 == 2, spent - visit.start < slice, let id = queues[index].light.popFirst() {

@@ -294,7 +294,7 @@ extension Server {
     if let peer { checkForFailure(of: peer) }
     for sequence in retries.removeAll(on: id) { nodeSessions.release(sequence) }
     let requestByteCount = connections[id].flow.window.reservedByteCount
-    memory.release(connections[id].charge, of: id, keeping: requestByteCount)
+    memory.didClose(id, with: connections[id].charge, orphaning: requestByteCount)
     scheduler.didClose(id, from: ClientOrigin(connections[id].address))
     passwords.didClose(id, now: now)
     if let name = connections[id].workerName {

@@ -117,8 +117,8 @@ extension Server {
     let action = connections[id].flow.nextAction(
       conditions(of: id),
       isFinished: isFinished(id),
-      mayAllocate: !memory.isFull || mayAllocate(id),
-      mayServeQuery: !memory.isFull || mayServeNextQuery(id)
+      mayAllocate: !memory.areBuffersFull || mayAllocate(id),
+      mayServeQuery: !memory.areBuffersFull || mayServeNextQuery(id)
     )
     switch action {
     case .run: enqueue(id)
@@ -181,7 +181,7 @@ extension Server {
     }
     let limit = settings.outboxByteLimit
     // While the node has a backlog, each connection gets one large request or a few small ones.
-    let window = memory.hasRequestBacklog ? min(limit, memory.allowance) : limit
+    let window = memory.hasRequestBacklog ? min(limit, memory.limits.allowance) : limit
     // Deferred queries can wait for unsent HTTP/2 data, which waits for a WINDOW_UPDATE in the
     // input. The codec limits its own requests, so keep parsing.
     return connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount <= limit
@@ -225,7 +225,7 @@ extension Server {
     // Read little more than one slice can parse, except in the middle of a large request.
     let limit =
       !hasUnrestrictedMemory(id)
-      ? memory.allowance
+      ? memory.limits.allowance
       : connections[id].flow.needsInput || connections[id].codec.isTranslated
         ? Self.maxReadSize : Self.maxReadSize / 4
     return max(min(limit, unauthenticatedReadLimit(of: id)), 1)
@@ -245,12 +245,13 @@ extension Server {
   /// The cluster caches the reply, so a retry gets it. The request window prevents this unless
   /// replies suddenly grow.
   func mustDropReply(byteCount: Int, to ticket: ClientTicket) -> Bool {
-    guard byteCount > memory.allowance else { return false }
+    guard byteCount > memory.limits.allowance else { return false }
     let id = ConnectionID(token: ticket.connection)
     let backlog = connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount
     // The request's own memory doesn't count, or it would make every retry fail in the same way.
+    let otherByteCount = memory.ledger.bufferByteCount - ticket.reservedByteCount
     return backlog > 8 * settings.outboxByteLimit
-      || memory.byteCount - ticket.reservedByteCount > 2 * memory.byteLimit && !hasBufferRoom(id)
+      || otherByteCount > memory.limits.exhaustedBuffers && !hasBufferRoom(id)
   }
 
   // MARK: Stalled connections
@@ -277,7 +278,7 @@ extension Server {
   /// Closes the clients that have stopped reading, sooner if others need their memory.
   mutating func closeStalledClients(among ids: [ConnectionID], of scan: inout ConnectionScan) {
     // Freeing memory takes time, so leave the remaining clients for the next check.
-    let target = memory.byteCount - Self.maxBytesFreedPerCheck
+    let target = memory.ledger.bufferByteCount - Self.maxBytesFreedPerCheck
     // This user's clients count as stalled even if they read.
     let overfilling = memory.overfillingAccount(for: Self.stallTimeout * 2, now: now)
     for id in ids where hasConnection(id) && !connections[id].admission.isMember {
@@ -286,16 +287,17 @@ extension Server {
         connections[id].charge.account == overfilling ? max(silence, Self.stallTimeout) : silence
       let isBlocked = connections[id].admission.isClosing || !hasRoomForReply(id)
       if isBlocked, silence >= settings.frameTimeout {
-        if memory.byteCount > target { closeStalled(id) }
+        if memory.ledger.bufferByteCount > target { closeStalled(id) }
       } else if duration >= min(Self.stallTimeout, settings.frameTimeout), !hasBufferRoom(id),
-        connections[id].charge.bufferByteCount > memory.allowance
+        connections[id].charge.bufferByteCount > memory.limits.allowance
       {
         let weight = duration / .seconds(1) * Double(connections[id].charge.bufferByteCount)
         scan.candidates.insert(.init(id: id, weight: weight))
       }
     }
-    guard scan.isFinished, memory.isFull else { return }
-    while scheduler.canClose, memory.byteCount > max(memory.byteLimit / 4 * 3, target),
+    guard scan.isFinished, memory.areBuffersFull else { return }
+    let floor = max(memory.limits.buffersAfterClosingStalled, target)
+    while scheduler.canClose, memory.ledger.bufferByteCount > floor,
       let id = scan.candidates.popFirst()?.id
     {
       if hasConnection(id) { closeStalled(id) }

@@ -59,8 +59,8 @@ extension Server {
       connections[id].admission.isStranger ? AuthenticationGate.maxUnauthenticatedBytes : .max
     context.budget = WorkBudget(limit: min(remainingWork(of: id), limit))
     context.isInputBacklogged = connections[id].flow.bufferedByteCount >= settings.readAheadLimit
-    context.spareByteCount = memory.byteLimit / 8 * 5 - memory.byteCount
-    context.freeStateByteCount = memory.freeStateByteCount(of: connections[id].charge.account)
+    context.spareByteCount = memory.limits.optionalBuffers - memory.ledger.bufferByteCount
+    context.freeStateByteCount = memory.stateRoom(of: connections[id].charge.account)
     outputBeforeCodecCall = connections[id].outbox.pendingByteCount
     connections[id].flow.didUnblockParser()
     var output = CodecOutput()

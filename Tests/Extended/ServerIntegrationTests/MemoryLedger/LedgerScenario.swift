@@ -144,8 +144,9 @@ struct LedgerScenario {
 
 extension Server {
   fileprivate var totalCharge: Int {
-    memory.byteCount + memory.stateByteCount + memory.stateByteCount(of: .strangers)
-      + memory.stateByteCount(of: .newcomers)
+    memory.ledger.bufferByteCount + memory.ledger.stateByteCount
+      + memory.ledger[.strangers].stateByteCount
+      + memory.ledger[.newcomers].stateByteCount
   }
 
   /// Frees the buffers that every turn reuses, whose size doesn't depend on the number of clients.

@@ -12,7 +12,7 @@ struct MemoryGuard: Sendable {
   struct Suspect: Sendable {
     let account: AccountID
     /// The account's user, or `nil` for the strangers.
-    let user: ClientMemoryPool.User?
+    let user: MemoryLedger.User?
     let recentWork: Int
 
     /// A value that is lowest for the busiest account, and highest for admins.
@@ -21,7 +21,7 @@ struct MemoryGuard: Sendable {
     }
   }
 
-  private var triedUsers: Set<ClientMemoryPool.User?> = []
+  private var triedUsers: Set<MemoryLedger.User?> = []
   /// The unexplained memory that remained after every account was tried.
   private(set) var toleratedByteCount = 0
 
@@ -56,7 +56,7 @@ extension Server {
   /// no other use for memory than this node.
   package mutating func shedUnaccountedMemory(processByteCount: Int, of budget: MemoryBudget) {
     // A state that is being loaded isn't measured yet.
-    guard !replica.isLoadingState, !hasBootstrapState, !evictions.contains(where: \.isTotal) else {
+    guard !replica.isLoadingState, !hasBootstrapState, !evictor.isClosingWholeAccount else {
       return
     }
     let unexplained = processByteCount - explainedByteCount
@@ -75,15 +75,14 @@ extension Server {
       disconnecting \(clients). Please report this as a bug
       """
     )
-    evictions.append(Eviction(account: account, byteLimit: 0, spareByteLimit: 0))
+    evictor.closeAll(of: account)
   }
 
   /// The memory of the state, the log, and the connections, with room for their estimates' errors.
   private var explainedByteCount: Int {
     let links = connections.memberIDs.reduce(0) { $0 + measureCharge(of: $1).bufferByteCount }
-    let clients = memory.stateByteCount + memory.stateByteCount(of: .strangers) + memory.byteCount
     let measured = replica.state.memoryByteCount + replica.consensus.byteCount(after: .zero)
-    let estimated = links + clients + replica.state.tableByteCount
+    let estimated = links + memory.totalByteCount + replica.state.tableByteCount
     return Self.baseByteCount + measured + estimated / 2 * 3
   }
 
@@ -93,7 +92,8 @@ extension Server {
       work[connections[id].charge.account, default: 0] += connections[id].activity.recentWork
     }
     return work.filter { $0.key.isUser || $0.key == .strangers }.map {
-      MemoryGuard.Suspect(account: $0.key, user: memory.user(of: $0.key), recentWork: $0.value)
+      let user = $0.key.isUser ? memory.ledger[$0.key].user : nil
+      return MemoryGuard.Suspect(account: $0.key, user: user, recentWork: $0.value)
     }
   }
 }
