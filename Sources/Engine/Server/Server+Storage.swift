@@ -40,6 +40,13 @@ extension Server {
     }
   }
 
+  private mutating func recordScrubStatus(_ status: ScrubStatus) {
+    for damage in status.newDamage { log(.error, "damaged file: \(damage); repairing it") }
+    for name in status.newRepairs { log(.warning, "repaired or replaced damaged file \(name)") }
+    shutdown.didScrub(damagedFileCount: status.damagedFileCount)
+    metrics.recordScrub(status)
+  }
+
   /// Updates logs and metrics for a completion that the replica hasn't handled yet.
   private mutating func observe(_ completion: StorageCompletion) {
     switch completion {

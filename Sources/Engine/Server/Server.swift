@@ -85,12 +85,9 @@ package struct Server: Sendable {
   var hasLoggedStall = false
   /// The replica's readiness, which is stored because the driver would copy the server for a call.
   package internal(set) var readiness = ReadinessCode.noLeader
-  var shutdownPhase: ShutdownPhase?
+  var shutdown: GracefulShutdown
   /// Whether the driver has been told to exit, which the replica may request repeatedly.
   private var isExiting = false
-  /// The number of corrupt or missing files that are waiting for repair.
-  var damagedFileCount = 0
-  var repairedFileCount = 0
   var timers: ServerTimers
   var membershipReporter = MembershipReporter()
   var metrics: ServerMetrics
@@ -113,6 +110,10 @@ package struct Server: Sendable {
     peers = PeerTransport(probeTimeout: settings.probeTimeout)
     peerPolicy = PeerPolicy(lastIndexAtStartup: replica.consensus.lastIndex)
     if settings.encryption != .off { peerPolicy.reportedMembership = replica.recoveredMembership }
+    shutdown = GracefulShutdown(
+      gracePeriod: settings.shutdownGracePeriod,
+      visitLimit: scheduler.visitLimit
+    )
     timers = ServerTimers(settings, now: now)
     metrics = ServerMetrics(node: settings.id, startedAt: now)
     self.replica.auditLevel = settings.auditsWrites ? .writes : .admin
@@ -229,7 +230,7 @@ package struct Server: Sendable {
         stage = .notifying
       case .notifying:
         connections.sendEvents(into: &steps, limit: settings.eventSendLimit)
-        if shutdownPhase != nil { advanceShutdown() }
+        if shutdown.hasBegun { advanceShutdown() }
         stage = .rebalancing
       case .rebalancing:
         reclaimMemory()

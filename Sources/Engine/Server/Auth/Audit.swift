@@ -110,7 +110,7 @@ extension Server {
 
   /// Records the counts of suppressed events if they are due or the node is stopping.
   mutating func recordSuppressedEvents() {
-    let time = shutdownPhase == nil ? now : .distantFuture
+    let time = shutdown.hasBegun ? .distantFuture : now
     for line in rejections.takeSummaries(now: time) + logins.takeSummaries(now: time) {
       steps.append(.audit(line))
     }

@@ -28,6 +28,12 @@ struct ServerMetrics: Sendable {
 
   mutating func setGauge(_ field: StatusField, to value: UInt64) { gauges[field] = value }
 
+  mutating func recordScrub(_ status: ScrubStatus) {
+    gauges[.scrubbedBytes] = status.scrubbedByteCount
+    gauges[.corruptFiles] = UInt64(status.damagedFileCount)
+    gauges[.repairedFiles, default: 0] += UInt64(status.newRepairs.count)
+  }
+
   mutating func recordTurn(nanoseconds: UInt64) {
     nodeMetrics.recordDuration(.turn, in: nanoseconds)
   }
