@@ -28,7 +28,7 @@ extension Server {
     steps.append(.store(.retry))
     discardAbandonedBackups()
     steps.logSuppressedCounts(now: now)
-    if !rateLimiters.isEmpty { rateLimiters = rateLimiters.filter { !$0.value.isIdle(now: now) } }
+    rateLimiters.discardIdle(now: now)
     reclaimOrphanedWrites()
     nodeSessions.discardIdle(now: now)
     if sweep == nil { sweep = ConnectionScan() }

@@ -5,22 +5,6 @@ import RoostWire
 
 /// The server's part in acting on the node's ``ServiceState``.
 extension Server {
-  /// Publishes the state for this turn, and logs when the node gets stuck or stops being so.
-  mutating func updateServiceState() {
-    context.node.service = replica.updateServiceState(now: now)
-    context.node.lagNanoseconds = replica.lagNanoseconds(now: now)
-    readiness = replica.readiness
-    switch context.node.service {
-    case .unavailable(.replicaTooStale, _, _) where !hasLoggedStall:
-      hasLoggedStall = true
-      log(.warning, "this node makes no progress behind its leader; sending its clients elsewhere")
-    case .serving where hasLoggedStall:
-      hasLoggedStall = false
-      log(.info, "this node has caught up; accepting clients again")
-    case .serving, .leaderless, .unavailable: break
-    }
-  }
-
   /// Returns whether a client has waited long enough for this node to serve again.
   func mustLeave(_ id: ConnectionID) -> Bool {
     let state = context.node.service

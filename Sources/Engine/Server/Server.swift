@@ -52,8 +52,6 @@ package struct Server: Sendable {
   // The current turn.
   package internal(set) var context: CodecContext
   var scratchOutput = CodecOutput()
-  /// The size of the connection's outbox before the current codec call.
-  var outputBeforeCodecCall = 0
   private var stage = Stage.idle
   var steps = StepQueue()
   private var applyBudget = WorkBudget(limit: 0)
@@ -63,28 +61,26 @@ package struct Server: Sendable {
   package internal(set) var isAnsweringProbes = false
   var retries = RetryQueue()
   var nodeSessions = NodeSessions()
-  /// The running workers, keyed by name.
-  var workers: [UInt64: ConnectionID] = [:]
   /// The revision at which the context's mirrored keys were read.
   var mirroredRevision = Revision.zero
-  /// The user table that the gate has seen, and the time of the next token expiration.
-  var gateVersion = (users: UserVersion.initial, until: ClusterTime.zero)
   var statusCollector = ClusterStatusCollector()
-  /// The rate limiters of recently active users, keyed by user ID.
-  var rateLimiters: [RateLimits: RateLimiter] = [:]
+  var backups = Backups()
+
+  // Authentication.
+  var userTableMonitor = UserTableMonitor()
+  var passwords = PasswordChecker()
+  var rateLimiters = RateLimiterTable()
   var rejections = AuditThrottle.rejections
   var logins = AuditThrottle.logins
-  var passwords = PasswordChecker()
-  var backups = Backups()
 
   // Lifecycle and monitoring.
   /// The bootstrap state, or `nil` once the node has a membership.
   var bootstrap: BootstrapState?
   /// Whether ``bootstrap`` exists, for hot paths, because testing the optional copies it.
   var hasBootstrapState = false
-  var hasLoggedStall = false
+  private var hasLoggedStall = false
   /// The replica's readiness, which is stored because the driver would copy the server for a call.
-  package internal(set) var readiness = ReadinessCode.noLeader
+  package private(set) var readiness = ReadinessCode.noLeader
   var shutdown: GracefulShutdown
   /// Whether the driver has been told to exit, which the replica may request repeatedly.
   private var isExiting = false
@@ -167,6 +163,22 @@ package struct Server: Sendable {
     let delay = start.nanoseconds(since: max(nextDeadline, now))
     guard delay > Self.delayTolerance else { return }
     replica.didRunLate(by: .nanoseconds(delay - Self.delayTolerance), now: start)
+  }
+
+  /// Publishes this turn's ``ServiceState``, and logs when the node gets stuck or catches up.
+  private mutating func updateServiceState() {
+    context.node.service = replica.updateServiceState(now: now)
+    context.node.lagNanoseconds = replica.lagNanoseconds(now: now)
+    readiness = replica.readiness
+    switch context.node.service {
+    case .unavailable(.replicaTooStale, _, _) where !hasLoggedStall:
+      hasLoggedStall = true
+      log(.warning, "this node makes no progress behind its leader; sending its clients elsewhere")
+    case .serving where hasLoggedStall:
+      hasLoggedStall = false
+      log(.info, "this node has caught up; accepting clients again")
+    case .serving, .leaderless, .unavailable: break
+    }
   }
 
   /// The work done for clients and for applying the log in the current turn.

@@ -36,7 +36,7 @@ struct RateLimiter: Sendable {
   private var overdraft = Account()
 
   /// Charges a request against the limits, or returns `false` if the allowance is exhausted.
-  mutating func admit(_ cost: Cost, _ limits: RateLimits, now: Instant) -> Bool {
+  mutating func charge(_ cost: Cost, _ limits: RateLimits, now: Instant) -> Bool {
     guard max(allowance.requests, allowance.bytes) <= now.nanoseconds + Self.burst,
       limits.requests != 0, limits.bytes != 0
     else { return false }
@@ -61,10 +61,39 @@ struct RateLimiter: Sendable {
   func isIdle(now: Instant) -> Bool { max(allowance.requests, allowance.bytes) <= now.nanoseconds }
 }
 
+/// The rate limiters of the recently active users.
+struct RateLimiterTable: Sendable {
+  /// The limiters, keyed by user and limits, so that changing a user's limits forgives its debt.
+  private var limiters: [RateLimits: RateLimiter] = [:]
+
+  /// Charges a request to its user's allowance, or returns `false` if that is exhausted.
+  mutating func charge(_ cost: RateLimiter.Cost, _ limits: RateLimits, now: Instant) -> Bool {
+    var limiter = limiters[limits] ?? RateLimiter()
+    guard limiter.charge(cost, limits, now: now) else { return false }
+    limiters[limits] = limiter
+    return true
+  }
+
+  /// Charges a request to its user's overdraft, if it fits and `isEligible` returns `true`.
+  mutating func overdraw(
+    _ cost: RateLimiter.Cost,
+    _ limits: RateLimits,
+    now: Instant,
+    if isEligible: () -> Bool
+  ) -> Bool {
+    var limiter = limiters[limits] ?? RateLimiter()
+    guard limiter.overdraw(cost, limits, now: now), isEligible() else { return false }
+    limiters[limits] = limiter
+    return true
+  }
+
+  mutating func discardIdle(now: Instant) {
+    if !limiters.isEmpty { limiters = limiters.filter { !$0.value.isIdle(now: now) } }
+  }
+}
+
 extension Server {
   /// Charges a request to its user and returns whether it exceeds the user's rate limit.
-  ///
-  /// Limiters are keyed by their limits, so changing a user's limits forgives its debt.
   mutating func exceedsRateLimit(
     _ request: CodecRequest,
     _ body: borrowing Span<UInt8>,
@@ -76,17 +105,13 @@ extension Server {
       let limits = replica.state.rateLimits(of: client.credential)
     else { return false }
     let cost = (requests: request.combinedCount, bytes: body.count)
-    var limiter = rateLimiters[limits] ?? RateLimiter()
-    if !limiter.admit(cost, limits, now: now) {
-      let isQuery = request.kind == .query && request.isTranslated
-      guard isQuery || client.commandKind?.traits.mayOverdrawRateLimit == true,
-        limiter.overdraw(cost, limits, now: now),
-        let subject = isQuery ? Self.renewal(after: body) : try? Request(decodingAll: body),
-        replica.state.isHeld(by: limits.user, subjectOf: subject)
-      else { return true }
+    if rateLimiters.charge(cost, limits, now: now) { return false }
+    let isQuery = request.kind == .query && request.isTranslated
+    guard isQuery || client.commandKind?.traits.mayOverdrawRateLimit == true else { return true }
+    return !rateLimiters.overdraw(cost, limits, now: now) {
+      let subject = isQuery ? Self.renewal(after: body) : try? Request(decodingAll: body)
+      return subject.map { replica.state.isHeld(by: limits.user, subjectOf: $0) } ?? false
     }
-    rateLimiters[limits] = limiter
-    return false
   }
 
   /// Returns the renewal that a query prepares, since etcd's protocol must first look up the TTL.

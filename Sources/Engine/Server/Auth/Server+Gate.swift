@@ -18,11 +18,7 @@ extension Server {
 
   /// Gives the gate the current user table if it has changed or a token has expired.
   mutating func refreshGate() {
-    guard
-      replica.state.userVersion != gateVersion.users
-        || replica.state.time >= gateVersion.until
-    else { return }
-    gateVersion = (replica.state.userVersion, replica.state.nextTokenExpiry)
+    guard userTableMonitor.checkForChange(in: replica.state) else { return }
     passwords.didChangeUsers()
     context.gate.isValid = replica.state.credentialValidator
   }

@@ -77,7 +77,7 @@ extension Server {
 
   /// Returns whether a client may create the cluster, which has no users yet.
   private func canCreateCluster(on id: ConnectionID) -> Bool {
-    if [.dataDirectory, .thisProcess].contains(connections[id].source) { return true }
+    if connections[id].source.isOwner { return true }
     guard settings.encryption == .off else {
       return connections[id].certificate?.commonName == Credential.adminName
     }

@@ -27,6 +27,8 @@ struct ConnectionTable: Sendable {
   private var sessionRoutes: [RouteKey: SessionRoute] = [:]
   /// The connections to and from members.
   private(set) var memberIDs: [ConnectionID] = []
+  /// The running workers, keyed by name.
+  private(set) var workers: [UInt64: ConnectionID] = [:]
   private var clientCount = 0
   private var lastSerial = 0
   private var unflushedByteCount = 0
@@ -91,6 +93,10 @@ struct ConnectionTable: Sendable {
     slots[id.slot].generation = id.generation
     lastSerial += 1
     self[id].serial = lastSerial
+    if let name = connection.workerName {
+      precondition(workers[name] == nil, "worker name is in use")
+      workers[name] = id
+    }
     updateIndexes(of: id, from: .closed, to: connection.admission)
     return id
   }
@@ -108,6 +114,7 @@ struct ConnectionTable: Sendable {
     for session in self[id].routes.keys where sessionRoutes[session]?.connection == id {
       sessionRoutes[session] = nil
     }
+    if let name = self[id].workerName { workers[name] = nil }
     updateIndexes(of: id, from: self[id].admission, to: .closed)
     unflushedByteCount -= self[id].unflushedByteCount
     slots[id.slot] = Connection(

@@ -297,9 +297,7 @@ extension Server {
     memory.didClose(id, with: connections[id].charge, orphaning: requestByteCount)
     scheduler.didClose(id, from: ClientOrigin(connections[id].address))
     passwords.didClose(id, now: now)
-    if let name = connections[id].workerName {
-      workers[name] = nil
-    } else {
+    if connections[id].workerName == nil {
       if connections[id].charge.account.isAnonymous {
         steps.append(.resetOnClose(id, byteLimit: Self.maxOrphanByteCount))
       }

@@ -101,11 +101,11 @@ extension Server {
 
   private mutating func parseTranslated(_ input: borrowing Span<UInt8>, on id: ConnectionID) -> Int
   {
-    var output = beginCodecCall(on: id)
-    let count = connections[id].parse(input, &context, &output)
+    var call = beginCodecCall(on: id)
+    let count = connections[id].parse(input, &context, &call.output)
     let didYield = context.budget.isExhausted
     context.budget.charge(bytes: count)
-    endCodecCall(&output, on: id)
+    endCodecCall(&call, on: id)
     guard count == 0, !didYield, hasConnection(id) else { return count }
     if acceptsRequests(id), !connections[id].codecStatus.isPaused {
       connections[id].flow.didFindIncompleteRequest()

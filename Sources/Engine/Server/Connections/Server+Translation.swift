@@ -43,10 +43,17 @@ extension Server {
 
   // MARK: Calling a codec
 
-  /// Prepares the context for a call to a connection's codec, and returns an empty output.
+  /// A call to a connection's codec that is in progress.
+  struct CodecCall {
+    var output = CodecOutput()
+    /// The size of the connection's outbox before the call.
+    fileprivate let pendingByteCount: Int
+  }
+
+  /// Prepares the context for a call to a connection's codec.
   ///
   /// Every such call must be followed by ``endCodecCall(_:on:)``, which meters it.
-  mutating func beginCodecCall(on id: ConnectionID) -> CodecOutput {
+  mutating func beginCodecCall(on id: ConnectionID) -> CodecCall {
     context.gate.connection = connections[id].gate
     context.gate.isMissingCertificate = isMissingCertificate(id)
     context.isEncrypted = connections[id].isEncrypted
@@ -61,35 +68,36 @@ extension Server {
     context.isInputBacklogged = connections[id].flow.bufferedByteCount >= settings.readAheadLimit
     context.spareByteCount = memory.limits.optionalBuffers - memory.ledger.bufferByteCount
     context.freeStateByteCount = memory.stateRoom(of: connections[id].charge.account)
-    outputBeforeCodecCall = connections[id].outbox.pendingByteCount
     connections[id].flow.didUnblockParser()
-    var output = CodecOutput()
-    swap(&output, &scratchOutput)
-    output.removeAll()
-    return output
+    var call = CodecCall(pendingByteCount: connections[id].outbox.pendingByteCount)
+    swap(&call.output, &scratchOutput)
+    call.output.removeAll()
+    return call
   }
 
   /// Charges for a codec call, submits its requests, records its deadline, and schedules a flush.
-  mutating func endCodecCall(_ output: inout CodecOutput, on id: ConnectionID) {
-    defer { if output.requestBodies.capacity <= 1 << 16 { swap(&output, &scratchOutput) } }
-    context.budget.charge(requests: 1 + output.requests.count + output.messages.count)
+  mutating func endCodecCall(_ call: inout CodecCall, on id: ConnectionID) {
+    defer {
+      if call.output.requestBodies.capacity <= 1 << 16 { swap(&call.output, &scratchOutput) }
+    }
+    context.budget.charge(requests: 1 + call.output.requests.count + call.output.messages.count)
     context.budget.charge(
-      bytes: connections[id].outbox.pendingByteCount - outputBeforeCodecCall
-        + output.requestBodies.count
+      bytes: connections[id].outbox.pendingByteCount - call.pendingByteCount
+        + call.output.requestBodies.count
     )
     charge(context.budget.spent, to: id)
     didUseGate(on: id)
-    if !output.messages.isEmpty { connections[id].activity.mayHaveWritten = true }
-    for request in output.requests {
+    if !call.output.messages.isEmpty { connections[id].activity.mayHaveWritten = true }
+    for request in call.output.requests {
       if request.kind == .request || request.kind == .admin {
         connections[id].activity.mayHaveWritten = true
       }
-      let body = output.requestBodies.span.extracting(request.body)
+      let body = call.output.requestBodies.span.extracting(request.body)
       retries.track(request, body, on: id, now: now)
       dispatch(request, body, from: id)
     }
-    for message in output.messages { route(message, from: id) }
-    if output.shouldClose { beginClosing(id) }
+    for message in call.output.messages { route(message, from: id) }
+    if call.output.shouldClose { beginClosing(id) }
     scheduleTimer(of: id)
     updateMemoryUsage(of: id)
     connections.scheduleFlush(id)
@@ -97,16 +105,16 @@ extension Server {
 
   mutating func resumeCodec(of id: ConnectionID) {
     connections[id].flow.didResumeCodec()
-    var output = beginCodecCall(on: id)
-    connections[id].resume(&context, &output)
-    endCodecCall(&output, on: id)
+    var call = beginCodecCall(on: id)
+    connections[id].resume(&context, &call.output)
+    endCodecCall(&call, on: id)
   }
 
   /// Submits the codec's cleanup requests for a closing connection, such as leaving a lock queue.
   mutating func submitCleanupRequests(_ id: ConnectionID) {
-    var output = beginCodecCall(on: id)
-    connections[id].handleDisconnect(&context, &output)
-    endCodecCall(&output, on: id)
+    var call = beginCodecCall(on: id)
+    connections[id].handleDisconnect(&context, &call.output)
+    endCodecCall(&call, on: id)
   }
 
   private mutating func dispatch(
@@ -185,17 +193,17 @@ extension Server {
     _ bytes: borrowing Span<UInt8>,
     on id: ConnectionID
   ) {
-    var output = beginCodecCall(on: id)
+    var call = beginCodecCall(on: id)
     // The codec only stores the reply, until the connection gets a loan.
     if isMemoryExhausted(for: id) { context.budget = WorkBudget(limit: 0) }
     switch delivery {
     case .reply(let correlationID):
-      connections[id].handleReply(bytes, to: correlationID, &context, &output)
+      connections[id].handleReply(bytes, to: correlationID, &context, &call.output)
     case .event(let session):
-      connections[id].handleEvent(bytes, forSession: session, &context, &output)
+      connections[id].handleEvent(bytes, forSession: session, &context, &call.output)
     }
     context.budget.charge(bytes: bytes.count)
-    endCodecCall(&output, on: id)
+    endCodecCall(&call, on: id)
   }
 
   // MARK: Timers
@@ -236,10 +244,10 @@ extension Server {
         scheduleTimer(of: id)
         continue
       }
-      var output = beginCodecCall(on: id)
+      var call = beginCodecCall(on: id)
       if isMemoryExhausted(for: id) { context.budget = WorkBudget(limit: 0) }
-      connections[id].tick(&context, &output)
-      endCodecCall(&output, on: id)
+      connections[id].tick(&context, &call.output)
+      endCodecCall(&call, on: id)
     }
   }
 }

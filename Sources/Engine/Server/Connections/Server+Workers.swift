@@ -12,14 +12,14 @@ extension Server {
   private static let maxMirroredKeys: UInt32 = 64
 
   func isWorker(_ id: ConnectionID) -> Bool {
-    !workers.isEmpty && hasConnection(id) && connections[id].workerName != nil
+    !connections.workers.isEmpty && hasConnection(id) && connections[id].workerName != nil
   }
 
   mutating func route(_ message: CodecMessage, from sender: ConnectionID) {
     let id: ConnectionID? =
       switch message.recipient {
       case .connection(let address): ConnectionID(token: address)
-      case .worker(let name): workers[name]
+      case .worker(let name): connections.workers[name]
       case .newWorker(let name, let codec, let credential):
         startWorker(name, codec, credential, of: connections[sender].admission.account)
       }
@@ -35,7 +35,6 @@ extension Server {
     _ credential: Credential,
     of account: AccountID
   ) -> ConnectionID {
-    precondition(workers[name] == nil, "worker name is in use")
     var connection = Connection(
       admission: .worker(of: account),
       codec: .translated(codec),
@@ -43,9 +42,7 @@ extension Server {
     )
     connection.gate.credential = credential
     connection.workerName = name
-    let id = add(connection)
-    workers[name] = id
-    return id
+    return add(connection)
   }
 
   /// Updates ``CodecContext/mirroredKeys`` if the store has changed.

@@ -71,7 +71,7 @@ struct LedgerScenario {
     perform(on: &node) { server, id in
       turn += 1
       guard turn < 48 || turn % 8 == 0 else { return }
-      for id in [id] + server.workers.values where server.hasConnection(id) {
+      for id in [id] + server.connections.workers.values where server.hasConnection(id) {
         census.visit(server.connections[id])
       }
     }
