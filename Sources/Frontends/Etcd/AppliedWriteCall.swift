@@ -20,31 +20,31 @@ struct AppliedWriteCall: EtcdCall {
     self.makeCommand = makeCommand
   }
 
-  mutating func handle(message: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
+  mutating func handle(message: borrowing Span<UInt8>, _ scope: inout EtcdScope) throws(EtcdError) {
     let command = try makeCommand(ProtobufFields(message))
-    if turn.context.node.leader == turn.context.node.node { leaderTerm = turn.context.node.term }
-    turn.submit(command)
+    if scope.context.node.leader == scope.context.node.node { leaderTerm = scope.context.node.term }
+    scope.submit(command)
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     // The write has succeeded even if the read fails, as it does on a node that is stopping.
-    guard step != Self.barrierStep else { return respond(&turn) }
+    guard step != Self.barrierStep else { return respond(&scope) }
     switch try Reply(reply) {
     case .leaseGranted(let id, let ttl): grant = (id, ttl)
     case .deleted(let deletion): revision = deletion.revision
     case .done: break
     default: throw .unexpectedReply
     }
-    guard leaderTerm != turn.context.node.term else { return respond(&turn) }
-    turn.submit(Query.status, step: Self.barrierStep)
+    guard leaderTerm != scope.context.node.term else { return respond(&scope) }
+    scope.submit(Query.status, step: Self.barrierStep)
   }
 
-  private func respond(_ turn: inout EtcdTurn) {
-    turn.respondWithHeader(at: revision) { output in
+  private func respond(_ scope: inout EtcdScope) {
+    scope.respondWithHeader(at: revision) { output in
       guard let grant else { return }
       output.append(field: 2, grant.lease)
       output.append(field: 3, grant.ttl / 1000)

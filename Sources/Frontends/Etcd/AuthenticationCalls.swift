@@ -16,61 +16,61 @@ struct AuthenticateCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     let fields = try ProtobufFields(message)
     login = AuthenticationGate.Login(name: fields.bytes[1], secret: fields.bytes[2])
-    turn.context.budget.charge(bytes: 16 * message.count)
-    try resume(&turn)
+    scope.context.budget.charge(bytes: 16 * message.count)
+    try resume(&scope)
   }
 
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) {
+  mutating func resume(_ scope: inout EtcdScope) throws(EtcdError) {
     // While auth seems to be off, only confirm that, without presenting the secret.
-    turn.output.credential = nil
-    guard turn.context.gate.isValid != nil else { return turn.submit(.currentUser) }
-    let (decision, accepted) = turn.authenticate(login)
+    scope.output.credential = nil
+    guard scope.context.gate.isValid != nil else { return scope.submit(.currentUser) }
+    let (decision, accepted) = scope.authenticate(login)
     switch decision {
     case .pending: break
     case .rejected(let failure) where failure.code != .notAuthenticated && !hasAwaitedLeader:
       // The gate couldn't confirm its user table. Unlike its read, this one outlasts an election.
       hasAwaitedLeader = true
-      turn.submit(.currentUser)
+      scope.submit(.currentUser)
     case .rejected(let failure):
       throw failure.code == .notAuthenticated ? .authenticationFailed : EtcdError(failure)
     case .accepted:
       token = accepted
-      turn.output.credential = Credential(token: accepted.span)
-      turn.submit(.currentUser)
+      scope.output.credential = Credential(token: accepted.span)
+      scope.submit(.currentUser)
     }
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard case .inspection(.users(let isAuthEnabled, let users)) = try Reply(reply) else {
       throw .unexpectedReply
     }
     guard isAuthEnabled else { throw .authenticationNotEnabled }
-    guard let token else { return try resume(&turn) }
+    guard let token else { return try resume(&scope) }
     guard let user = users.first else { throw .authenticationFailed }
     guard login.name.isEmpty || login.name == user.name else {
-      turn.context.gate.rejectedCredentials.append(Credential(token: token.span))
+      scope.context.gate.rejectedCredentials.append(Credential(token: token.span))
       throw .authenticationFailed
     }
-    turn.respondWithHeader { $0.append(field: 2, token) }
+    scope.respondWithHeader { $0.append(field: 2, token) }
   }
 }
 
 extension ClusterCalls {
   /// Implements `AuthStatus`, which reports whether authentication is enabled.
-  static let authStatus = UnaryCall { (_, turn) throws(EtcdError) in
-    turn.submit(.currentUser)
-  } onReply: { (reply, turn) throws(EtcdError) in
+  static let authStatus = UnaryCall { (_, scope) throws(EtcdError) in
+    scope.submit(.currentUser)
+  } onReply: { (reply, scope) throws(EtcdError) in
     guard case .inspection(.users(let isAuthEnabled, _)) = try Reply(reply) else {
       throw .unexpectedReply
     }
-    turn.respondWithHeader { $0.append(field: 2, isAuthEnabled) }
+    scope.respondWithHeader { $0.append(field: 2, isAuthEnabled) }
   }
 }

@@ -7,16 +7,16 @@ import RoostBase
 /// requests. Throwing an error fails the RPC.
 protocol EtcdCall: Sendable {
   /// Handles the end of the client's request stream.
-  mutating func handleEndOfStream(_ turn: inout EtcdTurn)
+  mutating func handleEndOfStream(_ scope: inout EtcdScope)
 
   /// The time at which the call's timer fires, or `distantFuture` if no timer is set.
   var timerDeadline: Instant { get }
 
   /// Runs the call's scheduled work once ``timerDeadline`` has passed.
-  mutating func handleTimer(_ turn: inout EtcdTurn)
+  mutating func handleTimer(_ scope: inout EtcdScope)
 
   /// Releases the call's resources, such as watches, after it is canceled or fails.
-  mutating func cancel(_ turn: inout EtcdTurn)
+  mutating func cancel(_ scope: inout EtcdScope)
 
   /// The number of bytes that the call is buffering.
   var heldByteCount: Int { get }
@@ -30,10 +30,10 @@ protocol EtcdCall: Sendable {
   /// with ``RevisionWriter/step``.
   var isWritingMessage: Bool { get }
 
-  /// Continues after ``EtcdTurn/yield()``, or after a slot that the call waited for is granted.
+  /// Continues after ``EtcdScope/yield()``, or after a slot that the call waited for is granted.
   ///
   /// The transport calls this only when the client has read the call's earlier output.
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError)
+  mutating func resume(_ scope: inout EtcdScope) throws(EtcdError)
 
   /// Handles a request message from the client.
   ///
@@ -41,21 +41,21 @@ protocol EtcdCall: Sendable {
   /// effect. It receives the same message again after the wait.
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError)
 
   /// Handles the reply to the native request that was submitted with `step`.
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError)
 
   /// Handles an event from one of the call's watches.
   mutating func handleEvent(
     _ event: EncodedWatchEvent,
     for watch: UInt32,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError)
 }
 
@@ -63,20 +63,20 @@ extension EtcdCall {
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {}
 
   mutating func handleEvent(
     _ event: EncodedWatchEvent,
     for watch: UInt32,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {}
 
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) {}
-  mutating func handleEndOfStream(_ turn: inout EtcdTurn) {}
+  mutating func resume(_ scope: inout EtcdScope) throws(EtcdError) {}
+  mutating func handleEndOfStream(_ scope: inout EtcdScope) {}
   var timerDeadline: Instant { .distantFuture }
-  mutating func handleTimer(_ turn: inout EtcdTurn) {}
-  mutating func cancel(_ turn: inout EtcdTurn) {}
+  mutating func handleTimer(_ scope: inout EtcdScope) {}
+  mutating func cancel(_ scope: inout EtcdScope) {}
   var heldByteCount: Int { 0 }
   var retainedByteCount: Int { 0 }
   var isWritingMessage: Bool { false }

@@ -256,12 +256,12 @@ package struct EtcdCalls: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
+    withCall(callID, &context, &output) { (activeCall, scope) throws(EtcdError) in
       guard !activeCall.isRequestComplete else { return }
       activeCall.hasMessage = true
-      turn.context.callStatistics.receivedByteCount += UInt64(message.count)
+      scope.context.callStatistics.receivedByteCount += UInt64(message.count)
       if !activeCall.method.isClientStreaming { activeCall.load.byteCount += message.count }
-      try Self.deliver(message, to: &activeCall, &turn)
+      try Self.deliver(message, to: &activeCall, &scope)
       // A decoded transaction can be far larger than its message.
       if activeCall.method == .transaction {
         activeCall.load.byteCount = max(message.count, activeCall.call.heldByteCount)
@@ -272,12 +272,12 @@ package struct EtcdCalls: Sendable {
   private static func deliver(
     _ message: borrowing Span<UInt8>,
     to activeCall: inout ActiveCall,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
-    turn.context.budget.charge(requests: 1)
-    turn.context.budget.charge(bytes: 2 * message.count)
-    try activeCall.call.handle(message: message, &turn)
-    guard turn.awaitedSlot != nil || turn.isAwaitingGate else { return }
+    scope.context.budget.charge(requests: 1)
+    scope.context.budget.charge(bytes: 2 * message.count)
+    try activeCall.call.handle(message: message, &scope)
+    guard scope.awaitedSlot != nil || scope.isAwaitingGate else { return }
     activeCall.deferredMessage = message.copied()
   }
 
@@ -289,8 +289,8 @@ package struct EtcdCalls: Sendable {
   ) {
     // There is nothing to do if the call has already received its only message.
     guard methodExpectingMessage(callID) != nil else { return }
-    withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
-      activeCall.call.handleEndOfStream(&turn)
+    withCall(callID, &context, &output) { (activeCall, scope) throws(EtcdError) in
+      activeCall.call.handleEndOfStream(&scope)
       // Fail a call that never received a message, or it would stay open forever.
       if !activeCall.hasMessage { throw EtcdError(.internalError, "grpc: missing request message") }
     }
@@ -305,10 +305,10 @@ package struct EtcdCalls: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
+    withCall(callID, &context, &output) { (activeCall, scope) throws(EtcdError) in
       // The client is no longer reading this call's response.
-      turn.needsStatus = false
-      let hasTimedOut = activeCall.hasTimedOut(at: turn.context.now)
+      scope.needsStatus = false
+      let hasTimedOut = activeCall.hasTimedOut(at: scope.context.now)
       throw failure ?? EtcdError(hasTimedOut ? .deadlineExceeded : .cancelled, "")
     }
   }
@@ -348,14 +348,14 @@ package struct EtcdCalls: Sendable {
       orphanedLoads[callID] = RequestLoad(count: orphan.count - 1, byteCount: orphan.byteCount)
       return
     }
-    withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
+    withCall(callID, &context, &output) { (activeCall, scope) throws(EtcdError) in
       if activeCall.method == .watch, step != RevisionWriter.step,
         !activeCall.inbox.isEmpty || activeCall.call.isWritingMessage
       {
         return activeCall.inbox.append(.reply(reply.copied(), step: step))
       }
       activeCall.load.count = max(activeCall.load.count - 1, 0)
-      try activeCall.call.handleReply(reply, to: step, &turn)
+      try activeCall.call.handleReply(reply, to: step, &scope)
     }
   }
 
@@ -398,8 +398,8 @@ package struct EtcdCalls: Sendable {
     while let timer = timers.first, timer.deadline <= now {
       _ = timers.popFirst()
       context.budget.charge(requests: 1)
-      withCall(timer.callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
-        if activeCall.call.timerDeadline <= now { activeCall.call.handleTimer(&turn) }
+      withCall(timer.callID, &context, &output) { (activeCall, scope) throws(EtcdError) in
+        if activeCall.call.timerDeadline <= now { activeCall.call.handleTimer(&scope) }
       }
       if context.budget.isExhausted { break }
     }
@@ -436,16 +436,16 @@ package struct EtcdCalls: Sendable {
   ) {
     var deliveredEvents: [EncodedWatchEvent] = []
     context.budget.charge(requests: 1)
-    withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
+    withCall(callID, &context, &output) { (activeCall, scope) throws(EtcdError) in
       guard activeCall.needsResume else {
-        deliveredEvents = try Self.deliverFromInbox(&activeCall, &turn)
+        deliveredEvents = try Self.deliverFromInbox(&activeCall, &scope)
         return
       }
       activeCall.needsResume = false
       guard let message = activeCall.deferredMessage.take() else {
-        return try activeCall.call.resume(&turn)
+        return try activeCall.call.resume(&scope)
       }
-      try Self.deliver(message.span, to: &activeCall, &turn)
+      try Self.deliver(message.span, to: &activeCall, &scope)
     }
     for event in deliveredEvents { didDeliverEvent(event.id) }
   }
@@ -453,7 +453,7 @@ package struct EtcdCalls: Sendable {
   /// Continues the first delivery in a call's inbox, and returns its events if it is complete.
   private static func deliverFromInbox(
     _ activeCall: inout ActiveCall,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) -> [EncodedWatchEvent] {
     guard !activeCall.call.isWritingMessage else { return [] }
     if activeCall.deliveredCount == 0 {
@@ -461,7 +461,7 @@ package struct EtcdCalls: Sendable {
       activeCall.inbox.combineIfBehind(
         where: { (call as? WatchCall)?.isBetweenRevisions($0) == true },
         isHistory: { (call as? WatchCall)?.isHistory($0, for: $1) == true },
-        &turn.context.budget
+        &scope.context.budget
       )
     }
     switch activeCall.inbox.first {
@@ -469,25 +469,25 @@ package struct EtcdCalls: Sendable {
     case .reply(let reply, let step)?:
       activeCall.inbox.popFirst()
       activeCall.load.count = max(activeCall.load.count - 1, 0)
-      try activeCall.call.handleReply(reply.span, to: step, &turn)
+      try activeCall.call.handleReply(reply.span, to: step, &scope)
       return []
     case .events(let events, let watches)?:
       let event =
         activeCall.inbox.isFirstCombined ? EncodedWatchEvent(combining: events) : events[0]
       let messageCount = event.revisionCount * watches.count
       var part: EncodedWatchEvent?
-      turn.context.budget.charge(steps: events.count)
+      scope.context.budget.charge(steps: events.count)
       repeat {
-        turn.context.budget.charge(requests: 1)
+        scope.context.budget.charge(requests: 1)
         let (index, position) = activeCall.deliveredCount.quotientAndRemainder(
           dividingBy: watches.count
         )
         let current = part ?? event.revision(at: index)
         part = position + 1 < watches.count ? current : nil
-        try activeCall.call.handleEvent(current, for: watches[position], &turn)
+        try activeCall.call.handleEvent(current, for: watches[position], &scope)
         activeCall.deliveredCount += 1
-      } while activeCall.deliveredCount < messageCount && !turn.context.budget.isExhausted
-        && turn.producedByteCount < eventBatchByteCount && !activeCall.call.isWritingMessage
+      } while activeCall.deliveredCount < messageCount && !scope.context.budget.isExhausted
+        && scope.producedByteCount < eventBatchByteCount && !activeCall.call.isWritingMessage
       guard activeCall.deliveredCount == messageCount else { return [] }
       activeCall.inbox.popFirst()
       activeCall.deliveredCount = 0
@@ -522,12 +522,12 @@ package struct EtcdCalls: Sendable {
     _ callID: UInt64,
     _ context: inout CodecContext,
     _ output: inout CodecOutput,
-    _ body: (inout ActiveCall, inout EtcdTurn) throws(EtcdError) -> Void
+    _ body: (inout ActiveCall, inout EtcdScope) throws(EtcdError) -> Void
   ) {
-    // SAFETY: only the turn keeps the pointers, and it can't be copied out of `runTurn`.
+    // SAFETY: only the scope keeps the pointers, and it can't be copied out of `runInScope`.
     let didFinish = unsafe withUnsafeMutablePointer(to: &context) { context in
       unsafe withUnsafeMutablePointer(to: &output) { output in
-        unsafe runTurn(callID, context, output, body)
+        unsafe runInScope(callID, context, output, body)
       }
     }
     if didFinish, hasAbandonedWatches { cancelAbandonedWatches(&context.budget, &output) }
@@ -539,14 +539,14 @@ package struct EtcdCalls: Sendable {
   }
 
   /// Lends the context, the output, and the responses to a call, and returns whether it finished.
-  private mutating func runTurn(
+  private mutating func runInScope(
     _ callID: UInt64,
     _ context: UnsafeMutablePointer<CodecContext>,
     _ output: UnsafeMutablePointer<CodecOutput>,
-    _ body: (inout ActiveCall, inout EtcdTurn) throws(EtcdError) -> Void
+    _ body: (inout ActiveCall, inout EtcdScope) throws(EtcdError) -> Void
   ) -> Bool {
     guard var activeCall = activeCalls.remove(callID) else { return false }
-    var turn = unsafe EtcdTurn(
+    var scope = unsafe EtcdScope(
       contextPointer: context,
       outputPointer: output,
       callID: callID,
@@ -557,47 +557,47 @@ package struct EtcdCalls: Sendable {
       heldSlots: activeCall.slots,
       availableSlots: slotPool.available
     )
-    turn.output.credential = activeCall.credential
-    let firstRequestIndex = turn.output.requests.count
-    swap(&turn.responses, &responses)
+    scope.output.credential = activeCall.credential
+    let firstRequestIndex = scope.output.requests.count
+    swap(&scope.responses, &responses)
     var failure: EtcdError?
     do throws(EtcdError) {
-      try body(&activeCall, &turn)
+      try body(&activeCall, &scope)
     } catch {
       failure = error
-      turn.end()
-      activeCall.call.cancel(&turn)
+      scope.end()
+      activeCall.call.cancel(&scope)
     }
-    swap(&turn.responses, &responses)
-    activeCall.load.count += turn.output.requests.count - firstRequestIndex
+    swap(&scope.responses, &responses)
+    activeCall.load.count += scope.output.requests.count - firstRequestIndex
     if activeCall.method.awaitsChanges {
-      for index in firstRequestIndex..<turn.output.requests.count {
-        turn.output.requests[index].waitsForService = true
+      for index in firstRequestIndex..<scope.output.requests.count {
+        scope.output.requests[index].waitsForService = true
       }
     }
-    endTurn(&activeCall, &turn, failure)
-    if !turn.isFinished { activeCalls.insert(consume activeCall, for: callID) }
-    return turn.isFinished
+    endScope(&activeCall, &scope, failure)
+    if !scope.isFinished { activeCalls.insert(consume activeCall, for: callID) }
+    return scope.isFinished
   }
 
-  /// Accounts for a call's turn, and then ends the call or schedules its next turn.
-  private mutating func endTurn(
+  /// Accounts for a call's callback, and then ends the call or schedules its next one.
+  private mutating func endScope(
     _ activeCall: inout ActiveCall,
-    _ turn: inout EtcdTurn,
+    _ scope: inout EtcdScope,
     _ failure: EtcdError?
   ) {
-    let callID = turn.callID
-    let isFinished = turn.isFinished
-    turn.context.callStatistics.sentByteCount += UInt64(turn.producedByteCount)
-    Self.record(&activeCall, isFinished: isFinished, failure?.code, &turn.context)
-    recordUsage(of: &activeCall, isFinished: isFinished, isWaiting: turn.awaitedSlot != nil)
-    let slots = isFinished ? [] : turn.heldSlots
+    let callID = scope.callID
+    let isFinished = scope.isFinished
+    scope.context.callStatistics.sentByteCount += UInt64(scope.producedByteCount)
+    Self.record(&activeCall, isFinished: isFinished, failure?.code, &scope.context)
+    recordUsage(of: &activeCall, isFinished: isFinished, isWaiting: scope.awaitedSlot != nil)
+    let slots = isFinished ? [] : scope.heldSlots
     if slots != activeCall.slots { slotPool.update(from: activeCall.slots, to: slots) }
     activeCall.slots = slots
-    guard isFinished else { return schedule(callID, &activeCall, turn) }
+    guard isFinished else { return schedule(callID, &activeCall, scope) }
     remove(callID, &activeCall)
-    for watch in turn.abandonedWatches { abandonedWatches.append(callID << 32 | UInt64(watch)) }
-    if turn.needsStatus { responses.append(.end(call: callID, failure)) }
+    for watch in scope.abandonedWatches { abandonedWatches.append(callID << 32 | UInt64(watch)) }
+    if scope.needsStatus { responses.append(.end(call: callID, failure)) }
   }
 
   /// Records a call's start in the statistics if that is still to do, and its end if it is over.
@@ -641,11 +641,11 @@ package struct EtcdCalls: Sendable {
   private mutating func schedule(
     _ callID: UInt64,
     _ activeCall: inout ActiveCall,
-    _ turn: borrowing EtcdTurn
+    _ scope: borrowing EtcdScope
   ) {
-    if let slot = turn.awaitedSlot { slotPool.wait(callID, for: slot) }
-    if turn.isAwaitingGate { callsAwaitingGate.insert(callID) }
-    if turn.didYield { activeCall.needsResume = true }
+    if let slot = scope.awaitedSlot { slotPool.wait(callID, for: slot) }
+    if scope.isAwaitingGate { callsAwaitingGate.insert(callID) }
+    if scope.didYield { activeCall.needsResume = true }
     if activeCall.hasWork { runnableCalls.insert(callID) }
     let deadline = activeCall.call.timerDeadline
     guard deadline != activeCall.timerDeadline else { return }

@@ -4,7 +4,7 @@
 final class UnaryCall: EtcdCall {
   typealias Handler =
     @Sendable (
-      borrowing Span<UInt8>, inout EtcdTurn
+      borrowing Span<UInt8>, inout EtcdScope
     ) throws(EtcdError) -> Void
 
   private let onRequest: Handler
@@ -18,15 +18,15 @@ final class UnaryCall: EtcdCall {
     self.onReply = onReply
   }
 
-  func handle(message: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
-    try onRequest(message, &turn)
+  func handle(message: borrowing Span<UInt8>, _ scope: inout EtcdScope) throws(EtcdError) {
+    try onRequest(message, &scope)
   }
 
   func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
-    try onReply(reply, &turn)
+    try onReply(reply, &scope)
   }
 }

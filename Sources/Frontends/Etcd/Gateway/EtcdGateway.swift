@@ -109,19 +109,19 @@ struct EtcdGateway: HTTPExchange {
     valueByteCount = 96 * min(valueCount, 16 * CommandLimits.maxTransactionSize)
   }
 
-  mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError) { advance(&turn) }
+  mutating func begin(_ scope: inout HTTPScope) throws(HTTPError) { advance(&scope) }
 
-  mutating func resume(_ turn: inout HTTPTurn) throws(HTTPError) {
-    if calls.isAwaitingGate { calls.retryAuthentication(&turn.context, &turn.output) }
-    advance(&turn)
+  mutating func resume(_ scope: inout HTTPScope) throws(HTTPError) {
+    if calls.isAwaitingGate { calls.retryAuthentication(&scope.context, &scope.output) }
+    advance(&scope)
   }
 
-  private mutating func beginCall(_ request: [JSON], _ turn: inout HTTPTurn) {
-    turn.context.budget.charge(jsonBytes: bufferedByteCount)
+  private mutating func beginCall(_ request: [JSON], _ scope: inout HTTPScope) {
+    scope.context.budget.charge(jsonBytes: bufferedByteCount)
     bufferedByteCount = 0
     valueByteCount = 0
-    if let error = EtcdCalls.refusal(of: method, needsLeader: needsLeader, turn.context) {
-      return end(error, &turn)
+    if let error = EtcdCalls.refusal(of: method, needsLeader: needsLeader, scope.context) {
+      return end(error, &scope)
     }
     // As in etcd, a call that takes one message ignores the others.
     for value in request.prefix(method.isClientStreaming ? .max : 1) {
@@ -131,89 +131,89 @@ struct EtcdGateway: HTTPExchange {
         messages.append(message)
       } catch {
         messages = ReleasingQueue()
-        return end(error, &turn)
+        return end(error, &scope)
       }
     }
-    callID = turn.exchangeID
-    let credential = turn.output.credential
-    calls.begin(callID, method, for: credential, needsLeader: needsLeader, now: turn.context.now)
+    callID = scope.exchangeID
+    let credential = scope.output.credential
+    calls.begin(callID, method, for: credential, needsLeader: needsLeader, now: scope.context.now)
   }
 
-  private mutating func deliverMessage(_ turn: inout HTTPTurn) {
+  private mutating func deliverMessage(_ scope: inout HTTPScope) {
     guard let message = messages.popFirst() else { return }
     bufferedByteCount -= message.count + Self.messageOverhead
-    calls.handle(message: message.span, for: callID, &turn.context, &turn.output)
-    if messages.isEmpty { calls.finish(callID, &turn.context, &turn.output) }
+    calls.handle(message: message.span, for: callID, &scope.context, &scope.output)
+    if messages.isEmpty { calls.finish(callID, &scope.context, &scope.output) }
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
-    let correlationID = turn.exchangeID << 16 | UInt64(step)
-    calls.handleReply(reply, to: correlationID, &turn.context, &turn.output)
-    advance(&turn)
+    let correlationID = scope.exchangeID << 16 | UInt64(step)
+    calls.handleReply(reply, to: correlationID, &scope.context, &scope.output)
+    advance(&scope)
   }
 
   mutating func handle(
     event: borrowing Span<UInt8>,
     forSession session: UInt64,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     guard session == 0 else { return }
-    calls.handleEvent(event, &turn.context)
-    advance(&turn)
+    calls.handleEvent(event, &scope.context)
+    advance(&scope)
   }
 
-  mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
-    if turn.context.now >= deadline, !hasPendingWork {
-      guard turn.responseState != .waiting else { throw .responseTimedOut }
-      return turn.abort()
+  mutating func handleTimer(_ scope: inout HTTPScope) throws(HTTPError) {
+    if scope.context.now >= deadline, !hasPendingWork {
+      guard scope.responseState != .waiting else { throw .responseTimedOut }
+      return scope.abort()
     }
-    calls.tick(&turn.context, &turn.output)
-    advance(&turn)
+    calls.tick(&scope.context, &scope.output)
+    advance(&scope)
   }
 
-  mutating func cancel(_ turn: inout HTTPTurn) {
-    calls.cancel(turn.exchangeID, &turn.context, &turn.output)
+  mutating func cancel(_ scope: inout HTTPScope) {
+    calls.cancel(scope.exchangeID, &scope.context, &scope.output)
   }
 
   /// Converts the call's output and resumes the call, as far as the budget and the outbox allow.
-  private mutating func advance(_ turn: inout HTTPTurn) {
-    while turn.responseState != .complete {
+  private mutating func advance(_ scope: inout HTTPScope) {
+    while scope.responseState != .complete {
       for response in calls.responses {
         responses.append(response)
         bufferedByteCount += response.bytes.count
       }
       calls.removeResponses()
-      guard turn.canProduce else { break }
+      guard scope.canProduce else { break }
       if let request = request.take() {
-        beginCall(request, &turn)
+        beginCall(request, &scope)
       } else if let response = responses.first {
-        send(response, &turn)
+        send(response, &scope)
       } else if let callID = calls.popRunnableCall() {
-        calls.resume(callID, &turn.context, &turn.output)
+        calls.resume(callID, &scope.context, &scope.output)
       } else if canDeliverMessage {
-        deliverMessage(&turn)
+        deliverMessage(&scope)
       } else {
         break
       }
     }
-    if !isLongRunning { deadline = turn.context.now.advanced(by: Self.responseTimeout) }
-    turn.timerDeadline = min(deadline, calls.nextDeadline)
+    if !isLongRunning { deadline = scope.context.now.advanced(by: Self.responseTimeout) }
+    scope.timerDeadline = min(deadline, calls.nextDeadline)
   }
 
   /// Sends the next slice of the first queued response.
-  private mutating func send(_ response: EtcdResponse, _ turn: inout HTTPTurn) {
+  private mutating func send(_ response: EtcdResponse, _ scope: inout HTTPScope) {
     let slice = response.bytes[offset...].prefix(Self.sliceByteCount)
     var json: [UInt8] = []
     let count = transcoder.transcode(slice, into: &json)
-    turn.context.budget.charge(jsonBytes: count)
+    scope.context.budget.charge(jsonBytes: count)
     if case .response = response, count == response.bytes.count {
-      return turn.respond(HTTPResponse(encodedJSON: json))
+      return scope.respond(HTTPResponse(encodedJSON: json))
     }
-    if !json.isEmpty { send(json: json, &turn) }
+    if !json.isEmpty { send(json: json, &scope) }
     offset += count
     guard offset == response.bytes.count else { return }
     responses.popFirst()
@@ -223,10 +223,10 @@ struct EtcdGateway: HTTPExchange {
     case .data: break
     case .nextMessage(let byteCount):
       unsentChunkByteCount = byteCount
-      turn.beginChunk(byteCount: byteCount)
-    case .response: end(nil, &turn)
-    case .end(_, let failure): end(failure, &turn)
-    case .eventsSent(let byteCount): turn.outbox.markEvent(byteCount)
+      scope.beginChunk(byteCount: byteCount)
+    case .response: end(nil, &scope)
+    case .end(_, let failure): end(failure, &scope)
+    case .eventsSent(let byteCount): scope.outbox.markEvent(byteCount)
     }
   }
 
@@ -234,30 +234,30 @@ struct EtcdGateway: HTTPExchange {
   ///
   /// As in etcd, each message of a stream is one HTTP chunk, because some clients parse each chunk
   /// as a JSON document.
-  private mutating func send(json: [UInt8], _ turn: inout HTTPTurn) {
-    if turn.responseState == .waiting { turn.beginJSONStream() }
-    guard method.isServerStreaming else { return turn.send(encodedJSON: json) }
+  private mutating func send(json: [UInt8], _ scope: inout HTTPScope) {
+    if scope.responseState == .waiting { scope.beginJSONStream() }
+    guard method.isServerStreaming else { return scope.send(encodedJSON: json) }
     guard unsentChunkByteCount == 0 else {
       unsentChunkByteCount -= json.count
       precondition(
         unsentChunkByteCount >= 0 && (unsentChunkByteCount == 0) == transcoder.isBetweenMessages,
         "message must have its announced size"
       )
-      return turn.continueChunk(with: json, isLast: unsentChunkByteCount == 0)
+      return scope.continueChunk(with: json, isLast: unsentChunkByteCount == 0)
     }
     message += json
     guard transcoder.isBetweenMessages else { return }
-    turn.send(encodedJSON: message)
+    scope.send(encodedJSON: message)
     message = []
   }
 
-  private func end(_ failure: EtcdError?, _ turn: inout HTTPTurn) {
-    switch turn.responseState {
+  private func end(_ failure: EtcdError?, _ scope: inout HTTPScope) {
+    switch scope.responseState {
     case .complete: break
-    case .waiting: turn.respond(failure.map(Self.response) ?? HTTPResponse(json: .object([])))
+    case .waiting: scope.respond(failure.map(Self.response) ?? HTTPResponse(json: .object([])))
     case .streaming, .chunking:
       // There is no way to report an error in the middle of a JSON value.
-      guard transcoder.isBetweenMessages else { return turn.abort() }
+      guard transcoder.isBetweenMessages else { return scope.abort() }
       if let failure {
         let error = JSON.members(
           ("code", .number(failure.code.rawValue)),
@@ -266,9 +266,9 @@ struct EtcdGateway: HTTPExchange {
           ("http_code", .number(failure.status.rawValue)),
           ("message", .string(failure.message))
         )
-        turn.send(encodedJSON: JSON.members(("error", error)).encoded() + [10])
+        scope.send(encodedJSON: JSON.members(("error", error)).encoded() + [10])
       }
-      turn.endJSONStream()
+      scope.endJSONStream()
     }
   }
 

@@ -17,62 +17,62 @@ struct RangeCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     request = try EtcdError.decoding(message, RangeRequest.init(decoding:))
-    try resume(&turn)
+    try resume(&scope)
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     if let wasMeasured = writer?.isMeasured {
-      try writer?.handleReply(reply, to: step, &turn)
-      if !wasMeasured, let reader = writer?.readers.first { RangeCountCache.record(reader, &turn) }
+      try writer?.handleReply(reply, to: step, &scope)
+      if !wasMeasured, let reader = writer?.readers.first { RangeCountCache.record(reader, &scope) }
       return
     }
-    let canRespond = turn.hasRoom || reply.count <= Self.smallReplyByteCount
-    if request.isGet, canRespond { return try respond(toGet: reply, &turn) }
+    let canRespond = scope.hasRoom || reply.count <= Self.smallReplyByteCount
+    if request.isGet, canRespond { return try respond(toGet: reply, &scope) }
     var reader = try RangeReader(request)
-    RangeCountCache.apply(to: &reader, turn)
-    try reader.measure(reply, bufferLimit: 0, &turn)
-    RangeCountCache.record(reader, &turn)
-    if reader.isMeasured, reader.hasAllEntries, canRespond { return respond(&reader, &turn) }
-    guard turn.acquire(reader.slot) else { return }
+    RangeCountCache.apply(to: &reader, scope)
+    try reader.measure(reply, bufferLimit: 0, &scope)
+    RangeCountCache.record(reader, &scope)
+    if reader.isMeasured, reader.hasAllEntries, canRespond { return respond(&reader, &scope) }
+    guard scope.acquire(reader.slot) else { return }
     // The connection may have filled up since the slot was granted.
-    guard turn.hasRoom else { return turn.yield() }
+    guard scope.hasRoom else { return scope.yield() }
     var writer = ResponseWriter()
-    writer.append(request.header(at: reader.scan.revision, &turn).encode)
+    writer.append(request.header(at: reader.scan.revision, &scope).encode)
     writer.append(reader)
-    try writer.resume(&turn)
+    try writer.resume(&scope)
     self.writer = writer
   }
 
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) {
+  mutating func resume(_ scope: inout EtcdScope) throws(EtcdError) {
     guard writer == nil else {
-      try writer?.resume(&turn)
+      try writer?.resume(&scope)
       return
     }
     guard request.isGet, case .single(let key) = try request.keys else {
-      return try RangeReader(request).continueMeasuring(&turn)
+      return try RangeReader(request).continueMeasuring(&scope)
     }
     let get = Get(key: key, revision: Revision(UInt64(clamping: request.revision)))
-    turn.submit(.get(get), request.isSerializable ? turn.localReadLevel : .linearizable)
+    scope.submit(.get(get), request.isSerializable ? scope.localReadLevel : .linearizable)
   }
 
   /// Sends the response to a get, which needs no reader.
   private func respond(
     toGet reply: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     var entry: EncodedPage.Entry?
     let page = try EncodedPage(reply) { entry = $0 }
-    let header = request.header(at: page.revision, &turn)
+    let header = request.header(at: page.revision, &scope)
     let withValue = !request.keysOnly
-    turn.context.budget.charge(keys: 2)
-    turn.respond(sizeHint: 64 + (withValue ? reply.count : request.key.count)) { output in
+    scope.context.budget.charge(keys: 2)
+    scope.respond(sizeHint: 64 + (withValue ? reply.count : request.key.count)) { output in
       header.encode(into: &output)
       entry?.encodeForEtcd(field: 2, from: reply, withValue: withValue, into: &output)
       output.append(field: 4, entry == nil ? 0 : 1)
@@ -80,9 +80,9 @@ struct RangeCall: EtcdCall {
   }
 
   /// Sends a response whose entries are all in the reader's buffer.
-  private func respond(_ reader: inout RangeReader, _ turn: inout EtcdTurn) {
-    let header = request.header(at: reader.scan.revision, &turn)
-    turn.respond(sizeHint: 80 + reader.entryByteCount) { output in
+  private func respond(_ reader: inout RangeReader, _ scope: inout EtcdScope) {
+    let header = request.header(at: reader.scan.revision, &scope)
+    scope.respond(sizeHint: 80 + reader.entryByteCount) { output in
       header.encode(into: &output)
       reader.drainBuffer(into: &output)
       reader.encodeSummary(into: &output)
@@ -92,10 +92,10 @@ struct RangeCall: EtcdCall {
 
 extension RangeRequest {
   /// Returns the header of the response, given the revision that was read.
-  func header(at readRevision: Revision, _ turn: inout EtcdTurn) -> EtcdHeader {
+  func header(at readRevision: Revision, _ scope: inout EtcdScope) -> EtcdHeader {
     // A historical read reports the store's current revision. A read of the latest state reports
     // the revision it observed, so that the client can start a watch from there.
-    turn.header(revision <= 0 ? readRevision : max(readRevision, turn.currentRevision))
+    scope.header(revision <= 0 ? readRevision : max(readRevision, scope.currentRevision))
   }
 }
 
@@ -114,13 +114,13 @@ private struct RangeCountCache: Sendable {
     let end: [UInt8]?
 
     /// Identifies the list that a reader's page belongs to, or returns `nil` if it can't be a page.
-    init?(_ reader: RangeReader, _ turn: borrowing EtcdTurn) {
+    init?(_ reader: RangeReader, _ scope: borrowing EtcdScope) {
       let request = reader.scan.request
       guard request.limit > 0, case .range(let range) = reader.scan.keys, !request.countOnly,
         request.sortTarget == .key, !request.isDescending, !request.hasRevisionBounds
       else { return nil }
       revision = reader.scan.revision
-      credential = turn.output.credential ?? turn.context.gate.connection.credential
+      credential = scope.output.credential ?? scope.context.gate.connection.credential
       end = range.end
     }
   }
@@ -128,24 +128,24 @@ private struct RangeCountCache: Sendable {
   private var entries: [(list: List, start: [UInt8], count: UInt64)] = []
 
   /// Tells a new reader the count that an earlier page of its list left, if it is cached.
-  static func apply(to reader: inout RangeReader, _ turn: borrowing EtcdTurn) {
-    guard let list = List(reader, turn), list.revision > .zero,
-      let entry = turn.context.shared[Self.self]?.entries.last(where: { $0.list == list }),
+  static func apply(to reader: inout RangeReader, _ scope: borrowing EtcdScope) {
+    guard let list = List(reader, scope), list.revision > .zero,
+      let entry = scope.context.shared[Self.self]?.entries.last(where: { $0.list == list }),
       entry.start.compare(to: reader.scan.request.key) <= 0
     else { return }
     reader.useCount(entry.count, ofRangeFrom: entry.start)
   }
 
   /// Records the number of keys after a page, if the reader has measured one.
-  static func record(_ reader: RangeReader, _ turn: inout EtcdTurn) {
-    guard reader.scan.hasMore, reader.isMeasured, let list = List(reader, turn),
+  static func record(_ reader: RangeReader, _ scope: inout EtcdScope) {
+    guard reader.scan.hasMore, reader.isMeasured, let list = List(reader, scope),
       let lastKey = reader.scan.lastKey
     else { return }
-    var cache = turn.context.shared[Self.self] ?? Self()
+    var cache = scope.context.shared[Self.self] ?? Self()
     cache.entries.removeAll { $0.list == list }
     if cache.entries.count == capacity { cache.entries.removeFirst() }
     let count = reader.totalCount - min(reader.totalCount, UInt64(reader.scan.entryCount))
     cache.entries.append((list, lastKey + [0], count))
-    turn.context.shared[Self.self] = cache
+    scope.context.shared[Self.self] = cache
   }
 }

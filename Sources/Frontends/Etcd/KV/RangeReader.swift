@@ -42,9 +42,9 @@ struct RangeReader: Sendable {
   }
 
   /// Handles the result of ``nextOperation`` in a transaction, which is complete or deferred.
-  mutating func handle(result: Reply, _ turn: inout EtcdTurn) throws(EtcdError) {
+  mutating func handle(result: Reply, _ scope: inout EtcdScope) throws(EtcdError) {
     if case .deferred(let deferred) = result { return scan.pin(deferred.point) }
-    try measure(result.encoded().span, bufferLimit: 0, &turn)
+    try measure(result.encoded().span, bufferLimit: 0, &scope)
     guard case .page(let page) = result else { return }
     countedKeys = page.count
     uncountedRange = nil
@@ -84,11 +84,11 @@ struct RangeReader: Sendable {
   }
 
   /// Submits the next read of the first pass.
-  func continueMeasuring(_ turn: inout EtcdTurn) {
+  func continueMeasuring(_ scope: inout EtcdScope) {
     if let countOffset, case .range(let query)? = nextOperation {
-      return turn.submit(.keyCount(query, offset: countOffset), .serializable)
+      return scope.submit(.keyCount(query, offset: countOffset), .serializable)
     }
-    if let nextOperation { scan.submit(nextOperation, &turn) } else { turn.yield() }
+    if let nextOperation { scan.submit(nextOperation, &scope) } else { scope.yield() }
   }
 
   /// Handles the reply to ``nextOperation``.
@@ -97,19 +97,19 @@ struct RangeReader: Sendable {
   mutating func measure(
     _ reply: borrowing Span<UInt8>,
     bufferLimit: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard !scan.isFinished else { return try addCount(Reply(reply)) }
     let isFirstPage = !scan.isRevisionPinned
     if sorter == nil, remainder == nil, !isFirstPage, buffer.count >= bufferLimit {
       remainder = scan
     }
-    let entries = try scan.handle(reply, &turn.context.budget)
+    let entries = try scan.handle(reply, &scope.context.budget)
     if scan.totalCount != nil { uncountedRange = nil }
     // A transaction can have many sorted ranges, which together must fit in memory.
     if scan.changeCount != nil, bufferLimit == 0 { sorter?.keepsValues = false }
     guard sorter == nil else {
-      return sort(entries.map { $0.copied(from: reply) }, isFirstPage: isFirstPage, &turn)
+      return sort(entries.map { $0.copied(from: reply) }, isFirstPage: isFirstPage, &scope)
     }
     let withValue = !scan.request.keysOnly
     for entry in entries {
@@ -125,9 +125,9 @@ struct RangeReader: Sendable {
     if remainder == nil { encode(entries, from: reply) } else { scan.readsValueSizes = withValue }
   }
 
-  private mutating func sort(_ entries: [KeyValue], isFirstPage: Bool, _ turn: inout EtcdTurn) {
+  private mutating func sort(_ entries: [KeyValue], isFirstPage: Bool, _ scope: inout EtcdScope) {
     // A transaction's inline result can't be read again, so the first page must fit in the window.
-    add(entries, spareByteCount: isFirstPage ? .max / 2 : turn.context.spareByteCount, &turn)
+    add(entries, spareByteCount: isFirstPage ? .max / 2 : scope.context.spareByteCount, &scope)
     guard scan.isFinished else { return }
     guard sorter?.finishMeasuringPass() == true else {
       scan = scan.restarted()
@@ -136,8 +136,8 @@ struct RangeReader: Sendable {
     entryByteCount = sorter?.encodedByteCount ?? 0
     guard isFirstPage else { return }
     // A single page is small enough to finish now, and the sorter has kept its values.
-    while sorter?.isSorted == false { sorter?.sortSome(&turn.context.budget) }
-    while sorter?.isEmpty == false, let batch = sorter?.nextBatch(at: scan.revision, &turn) {
+    while sorter?.isSorted == false { sorter?.sortSome(&scope.context.budget) }
+    while sorter?.isEmpty == false, let batch = sorter?.nextBatch(at: scan.revision, &scope) {
       encode(batch)
     }
   }
@@ -193,20 +193,20 @@ struct RangeReader: Sendable {
   }
 
   /// Refills the buffer and returns `true`, or returns `false` after reading or yielding.
-  mutating func readMore(_ turn: inout EtcdTurn) -> Bool {
+  mutating func readMore(_ scope: inout EtcdScope) -> Bool {
     if sorter?.needsScan == true {
       sorter?.beginNextWindow()
       remainder = scan.restarted()
     }
-    if remainder?.requestNextPage(&turn) == true { return false }
+    if remainder?.requestNextPage(&scope) == true { return false }
     guard sorter?.isSorted != false else {
-      sorter?.sortSome(&turn.context.budget)
-      turn.yield()
+      sorter?.sortSome(&scope.context.budget)
+      scope.yield()
       return false
     }
     let revision = scan.revision
     let changeCount = scan.changeCount
-    guard let batch = sorter?.nextBatch(at: revision, changeCount: changeCount, &turn) else {
+    guard let batch = sorter?.nextBatch(at: revision, changeCount: changeCount, &scope) else {
       return false
     }
     encode(batch)
@@ -217,15 +217,16 @@ struct RangeReader: Sendable {
   mutating func handleMore(
     _ reply: borrowing Span<UInt8>,
     step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) -> Bool {
-    if remainder?.isFinished == false, let page = try remainder?.handle(reply, &turn.context.budget)
+    if remainder?.isFinished == false,
+      let page = try remainder?.handle(reply, &scope.context.budget)
     {
       if sorter == nil {
         encode(page, from: reply)
       } else {
         let entries = page.map { $0.copied(from: reply) }
-        add(entries, spareByteCount: turn.context.spareByteCount, &turn)
+        add(entries, spareByteCount: scope.context.spareByteCount, &scope)
       }
       return true
     }
@@ -238,9 +239,9 @@ struct RangeReader: Sendable {
   }
 
   /// Adds a page to the sort window.
-  private mutating func add(_ entries: [KeyValue], spareByteCount: Int, _ turn: inout EtcdTurn) {
+  private mutating func add(_ entries: [KeyValue], spareByteCount: Int, _ scope: inout EtcdScope) {
     guard let byteLimit = sorter?.windowByteLimit(spareByteCount: spareByteCount) else { return }
-    sorter?.add(entries, byteLimit: byteLimit, &turn.context.budget)
+    sorter?.add(entries, byteLimit: byteLimit, &scope.context.budget)
   }
 
   private mutating func encode(_ entries: [KeyValue]) {

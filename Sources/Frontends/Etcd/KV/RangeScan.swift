@@ -74,25 +74,25 @@ struct RangeScan: Sendable {
 
   /// Submits the next read, or returns `false` if the scan is finished.
   @discardableResult
-  func requestNextPage(_ turn: inout EtcdTurn, step: Int = 0) -> Bool {
+  func requestNextPage(_ scope: inout EtcdScope, step: Int = 0) -> Bool {
     guard let nextOperation else { return false }
-    submit(nextOperation, &turn, step: step)
+    submit(nextOperation, &scope, step: step)
     return true
   }
 
   /// Submits a get or range operation with the request's consistency level.
-  func submit(_ operation: Operation, _ turn: inout EtcdTurn, step: Int = 0) {
-    var level = request.isSerializable ? turn.localReadLevel : .linearizable
+  func submit(_ operation: Operation, _ scope: inout EtcdScope, step: Int = 0) {
+    var level = request.isSerializable ? scope.localReadLevel : .linearizable
     if isRevisionPinned {
       // This node has served the pinned revision, unless it came from a reply of the leader.
       let needed = changeCount.map { revision.rawValue + min($0, 1) } ?? 0
-      level = turn.context.node.revision.rawValue < needed ? .linearizable : .serializable
+      level = scope.context.node.revision.rawValue < needed ? .linearizable : .serializable
     }
     switch operation {
-    case .get(let get): turn.submit(.get(get), level, step: step)
+    case .get(let get): scope.submit(.get(get), level, step: step)
     case .range(var query):
       query.byteLimit = UInt32(Self.pageByteLimit)
-      turn.submit(.range(query), level, step: step)
+      scope.submit(.range(query), level, step: step)
     default: preconditionFailure("expected a get or range operation")
     }
   }

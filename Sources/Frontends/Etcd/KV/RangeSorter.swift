@@ -243,7 +243,7 @@ struct RangeSorter: Sendable {
   mutating func nextBatch(
     at revision: Revision,
     changeCount: UInt64? = nil,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) -> [KeyValue]? {
     while window.sorted.count > 0, batch.count < Self.stepEntryCount,
       batchByteCount < RangeScan.pageByteLimit, missingValueCount < Self.maxFetchesPerBatch
@@ -252,15 +252,15 @@ struct RangeSorter: Sendable {
       lastConsumed = candidate
       if candidate.needsFetch {
         let query = Self.query(for: candidate.entry.key, at: revision, changeCount: changeCount)
-        turn.submit(query, .serializable, step: batch.count)
-        turn.context.budget.charge(requests: 1)
+        scope.submit(query, .serializable, step: batch.count)
+        scope.context.budget.charge(requests: 1)
         missingValueCount += 1
       }
       batch.append(candidate.entry)
       batchByteCount += Int(candidate.encodedByteCount)
       window.heldByteCount -= candidate.byteCount
     }
-    turn.context.budget.charge(keys: batch.count)
+    scope.context.budget.charge(keys: batch.count)
     return takeBatchIfComplete()
   }
 

@@ -18,7 +18,7 @@ struct RangeStreamCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     var request = try EtcdError.decoding(message, RangeRequest.init(decoding:))
     let scan = try RangeScan(request)
@@ -30,23 +30,27 @@ struct RangeStreamCall: EtcdCall {
     }
     request.countOnly = true
     state = (try RangeReader(request), scan)
-    resume(&turn)
+    resume(&scope)
   }
 
-  mutating func resume(_ turn: inout EtcdTurn) {
-    guard let (counter, scan) = state, turn.acquire(.scan) else { return }
-    if counter.isMeasured { scan.requestNextPage(&turn) } else { counter.continueMeasuring(&turn) }
+  mutating func resume(_ scope: inout EtcdScope) {
+    guard let (counter, scan) = state, scope.acquire(.scan) else { return }
+    if counter.isMeasured {
+      scan.requestNextPage(&scope)
+    } else {
+      counter.continueMeasuring(&scope)
+    }
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard var (counter, scan) = state else { throw .unexpectedReply }
     var body: [UInt8] = []
     if counter.isMeasured {
-      let entries = try scan.handle(reply, &turn.context.budget)
+      let entries = try scan.handle(reply, &scope.context.budget)
       let withValue = !scan.request.keysOnly
       let byteCount = entries.reduce(0) {
         $0 + $1.key.count + (withValue ? $1.value.count : 0) + 48
@@ -56,9 +60,9 @@ struct RangeStreamCall: EtcdCall {
         entry.encodeForEtcd(field: 2, from: reply, withValue: withValue, into: &body)
       }
     } else {
-      try counter.measure(reply, bufferLimit: 0, &turn)
+      try counter.measure(reply, bufferLimit: 0, &scope)
       scan.pin(counter.scan.revision)
-      header = scan.request.header(at: scan.revision, &turn).encoded
+      header = scan.request.header(at: scan.revision, &scope).encoded
     }
     state = (counter, scan)
     let count = Int(clamping: counter.totalCount)
@@ -66,22 +70,22 @@ struct RangeStreamCall: EtcdCall {
     let hasMore = !scan.request.countOnly && limit > 0 && limit < count
     let hasAllEntries = scan.isFinished || scan.entryCount == (hasMore ? limit : count)
     guard counter.isMeasured, hasAllEntries else {
-      if !body.isEmpty { Self.send(body, &turn) }
+      if !body.isEmpty { Self.send(body, &scope) }
       // Don't hold the slot while waiting for the client.
-      turn.release(.scan)
-      return turn.yield()
+      scope.release(.scan)
+      return scope.yield()
     }
     body.append(field: 3, hasMore)
     body.append(field: 4, counter.totalCount)
-    Self.send(body, after: header, &turn)
-    turn.end()
+    Self.send(body, after: header, &scope)
+    scope.end()
   }
 
   /// Sends a message that wraps the fields of a `RangeResponse`.
-  private static func send(_ body: [UInt8], after header: [UInt8] = [], _ turn: inout EtcdTurn) {
+  private static func send(_ body: [UInt8], after header: [UInt8] = [], _ scope: inout EtcdScope) {
     var start: [UInt8] = []
     start.append(message: 1, byteCount: header.count + body.count)
-    turn.context.budget.charge(bytes: body.count)
-    turn.send(chunks: [start + header, body])
+    scope.context.budget.charge(bytes: body.count)
+    scope.send(chunks: [start + header, body])
   }
 }

@@ -62,33 +62,33 @@ struct ResponseWriter: Sendable {
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     if !isWriting {
       guard !isMeasured else { throw .unexpectedReply }
       let limit = heldByteCount < 2 * RangeScan.pageByteLimit ? RangeScan.pageByteLimit : 0
       try update(measuredCount) { (reader) throws(EtcdError) in
-        try reader.measure(reply, bufferLimit: limit, &turn)
+        try reader.measure(reply, bufferLimit: limit, &scope)
       }
     } else {
       guard case .entries(let index)? = parts.last else { throw .unexpectedReply }
       let isRefilled = try update(index) { (reader) throws(EtcdError) in
-        try reader.handleMore(reply, step: step, &turn)
+        try reader.handleMore(reply, step: step, &scope)
       }
       guard isRefilled else { return }
     }
-    try resume(&turn)
+    try resume(&scope)
   }
 
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) {
+  mutating func resume(_ scope: inout EtcdScope) throws(EtcdError) {
     while !isMeasured {
       let byteCount = measuredByteCount + readers[measuredCount].entryByteCount
       guard byteCount <= Self.maxMessageSize else { throw .responseTooLarge }
       guard readers[measuredCount].isMeasured else {
         // Waiting with a scan slot would keep other calls from reading.
-        if readers[measuredCount].slot == .collect { turn.release(.scan) }
-        guard turn.acquire(readers[measuredCount].slot) else { return }
-        return try update(measuredCount) { $0.continueMeasuring(&turn) }
+        if readers[measuredCount].slot == .collect { scope.release(.scan) }
+        guard scope.acquire(readers[measuredCount].slot) else { return }
+        return try update(measuredCount) { $0.continueMeasuring(&scope) }
       }
       // The ranges of a transaction share memory, so most of them must be sorted one at a time.
       if readers.count > 1, heldByteCount > Self.maxRetainedByteCount {
@@ -98,7 +98,7 @@ struct ResponseWriter: Sendable {
       measuredCount += 1
     }
     if !isWriting { try computeLengths() }
-    try write(&turn)
+    try write(&scope)
   }
 
   /// Reverses the parts, replacing each nested message's boundaries with its tag and length.
@@ -129,7 +129,7 @@ struct ResponseWriter: Sendable {
   }
 
   /// Sends the next chunk of the response, or starts reading it.
-  private mutating func write(_ turn: inout EtcdTurn) throws(EtcdError) {
+  private mutating func write(_ scope: inout EtcdScope) throws(EtcdError) {
     var chunk = partialChunk
     partialChunk = []
     heldByteCount -= chunk.count
@@ -139,7 +139,7 @@ struct ResponseWriter: Sendable {
         try update(index) { $0.drainBuffer(into: &chunk) }
         if !readers[index].hasAllEntries {
           guard chunk.count < Self.minChunkByteCount else { break }
-          guard turn.acquire(.scan), try update(index, { $0.readMore(&turn) }) else {
+          guard scope.acquire(.scan), try update(index, { $0.readMore(&scope) }) else {
             heldByteCount += chunk.count
             partialChunk = chunk
             return
@@ -149,14 +149,14 @@ struct ResponseWriter: Sendable {
       }
       parts.removeLast()
     }
-    turn.context.budget.charge(bytes: chunk.count)
-    guard hasSentData || !parts.isEmpty else { return turn.respond(message: chunk) }
+    scope.context.budget.charge(bytes: chunk.count)
+    guard hasSentData || !parts.isEmpty else { return scope.respond(message: chunk) }
     hasSentData = true
-    if !chunk.isEmpty { turn.send(chunk: chunk) }
-    guard !parts.isEmpty else { return turn.end() }
+    if !chunk.isEmpty { scope.send(chunk: chunk) }
+    guard !parts.isEmpty else { return scope.end() }
     // Don't hold the slot while waiting for the client.
-    turn.release(.scan)
-    turn.yield()
+    scope.release(.scan)
+    scope.yield()
   }
 
   /// Calls `body` with a reader and accounts for the change in its size.

@@ -258,12 +258,12 @@ struct TransactionCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     let request: TxnRequest
     var input = message.extracting(...)
     var steps = TransactionStepCounter()
-    defer { turn.context.budget.charge(keys: steps.count + 4) }
+    defer { scope.context.budget.charge(keys: steps.count + 4) }
     do throws(WireError) {
       request = try TxnRequest(decoding: &input, depth: 1, &steps)
     } catch {
@@ -272,7 +272,7 @@ struct TransactionCall: EtcdCall {
     // A response keeps a reader and bounds for each range, so a long one needs a scarcer slot.
     let keyByteCount = min(message.count, 2 * CommandLimits.keyByteCount * steps.count)
     let slot: CallSlot = 1024 * steps.count + keyByteCount > 512 << 10 ? .collect : .write
-    guard !request.returnsEntries || turn.acquire(slot) else { return }
+    guard !request.returnsEntries || scope.acquire(slot) else { return }
     var transaction = try request.transaction
     transaction.mode = .etcd
     guard TransactionSize(transaction).violation == nil else { throw .tooManyOperations }
@@ -280,31 +280,31 @@ struct TransactionCall: EtcdCall {
     self.request = request
     requestByteCount = message.count + 256 * steps.count
     guard transaction.isReadOnly else {
-      if let error = EtcdCalls.refusal(of: .put, needsLeader: false, turn.context) { throw error }
-      return turn.submit(.operation(.transaction(transaction)))
+      if let error = EtcdCalls.refusal(of: .put, needsLeader: false, scope.context) { throw error }
+      return scope.submit(.operation(.transaction(transaction)))
     }
     query = transaction
-    let level = request.isSerializable ? turn.localReadLevel : .linearizable
-    turn.submit(.transaction(transaction), level)
+    let level = request.isSerializable ? scope.localReadLevel : .linearizable
+    scope.submit(.transaction(transaction), level)
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     if let query = query.take(), (try? Failure(decodingAll: reply))?.code == .tooManyOperations {
       // A command can visit more keys, because it runs over several turns.
-      return turn.submit(.operation(.transaction(query)))
+      return scope.submit(.operation(.transaction(query)))
     }
     guard let request = request.take() else {
-      try response?.handleReply(reply, to: step, &turn)
+      try response?.handleReply(reply, to: step, &scope)
       return
     }
     guard case .transaction(let result) = try Reply(reply) else { throw .unexpectedReply }
-    response = try TransactionResponse(request, result, &turn)
-    try resume(&turn)
+    response = try TransactionResponse(request, result, &scope)
+    try resume(&scope)
   }
 
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) { try response?.resume(&turn) }
+  mutating func resume(_ scope: inout EtcdScope) throws(EtcdError) { try response?.resume(&scope) }
 }

@@ -114,23 +114,23 @@ struct DeleteRangeRequest: Sendable {
 
 /// The `Put` and `Compact` RPCs.
 enum WriteCalls {
-  static let put = UnaryCall { (message, turn) throws(EtcdError) in
+  static let put = UnaryCall { (message, scope) throws(EtcdError) in
     let fields = try EtcdError.decoding(message, PutFields.init(decoding:))
     let options = try fields.options
-    guard !fields.wantsPrevious || turn.acquire(.write) else { return }
+    guard !fields.wantsPrevious || scope.acquire(.write) else { return }
     guard !fields.ignoresValue else {
-      return turn.submit(.operation(try PutRequest(fields, in: message).operation))
+      return scope.submit(.operation(try PutRequest(fields, in: message).operation))
     }
-    let correlationID = turn.correlationID(0)
-    let timeout = turn.retryTimeout
-    turn.output.appendWrite(correlationID: correlationID, retryTimeout: timeout) { body in
+    let correlationID = scope.correlationID(0)
+    let timeout = scope.retryTimeout
+    scope.output.appendWrite(correlationID: correlationID, retryTimeout: timeout) { body in
       body.append(CommandKind.put.rawValue)
       let key = message.extracting(fields.key)
       Put.encode(key: key, value: message.extracting(fields.value), options, into: &body)
     }
-  } onReply: { (reply, turn) throws(EtcdError) in
+  } onReply: { (reply, scope) throws(EtcdError) in
     guard case .written(let result) = try Reply(reply) else { throw .unexpectedReply }
-    turn.respondWithHeader(at: result.revision) { output in
+    scope.respondWithHeader(at: result.revision) { output in
       result.previous?.encodeForEtcd(field: 2, into: &output)
     }
   }
@@ -152,35 +152,35 @@ struct DeleteRangeCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     let request = try EtcdError.decoding(message, DeleteRangeRequest.init(decoding:))
     let operation = try request.operation
-    guard request.wantsPrevious else { return turn.submit(.operation(operation)) }
-    guard turn.acquire(.write) else { return }
+    guard request.wantsPrevious else { return scope.submit(.operation(operation)) }
+    guard scope.acquire(.write) else { return }
     self.request = request
     var transaction = TransactionOperation(then: [operation])
     transaction.mode = .etcd
-    turn.submit(.operation(.transaction(transaction)))
+    scope.submit(.operation(.transaction(transaction)))
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard response == nil else {
-      try response?.handleReply(reply, to: step, &turn)
+      try response?.handleReply(reply, to: step, &scope)
       return
     }
     let reply = try Reply(reply)
     if let request = request.take(), case .transaction(let result) = reply {
-      response = try TransactionResponse(request, result, &turn)
-      return try resume(&turn)
+      response = try TransactionResponse(request, result, &scope)
+      return try resume(&scope)
     }
     guard case .deleted(let deleted) = reply else { throw .unexpectedReply }
-    turn.respondWithHeader(at: deleted.revision) { DeleteRangeRequest.encode(reply, into: &$0) }
+    scope.respondWithHeader(at: deleted.revision) { DeleteRangeRequest.encode(reply, into: &$0) }
   }
 
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) { try response?.resume(&turn) }
+  mutating func resume(_ scope: inout EtcdScope) throws(EtcdError) { try response?.resume(&scope) }
 }

@@ -14,16 +14,16 @@ struct CollectedList: Sendable {
   }
 
   /// Sends the list after the fields that `encodeStart` writes, and completes the call.
-  func respond(_ turn: inout EtcdTurn, _ encodeStart: (inout [UInt8]) -> Void) {
+  func respond(_ scope: inout EtcdScope, _ encodeStart: (inout [UInt8]) -> Void) {
     guard byteCount > 64 << 10 else {
-      return turn.respond { output in
+      return scope.respond { output in
         encodeStart(&output)
         for page in pages { output += page }
       }
     }
     var start: [UInt8] = []
     encodeStart(&start)
-    turn.send(chunks: [start] + pages)
-    turn.end()
+    scope.send(chunks: [start] + pages)
+    scope.end()
   }
 }

@@ -43,41 +43,41 @@ struct TimeToLiveCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     let fields = try ProtobufFields(message)
     id = fields.integers[1]
     includesKeys = fields.integers[2] != 0
-    guard !includesKeys || turn.acquire(.collect) else { return }
-    turn.submit(.lease(id, limit: includesKeys ? .max : 0))
+    guard !includesKeys || scope.acquire(.collect) else { return }
+    scope.submit(.lease(id, limit: includesKeys ? .max : 0))
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
-    let header = turn.header()
+    let header = scope.header()
     do throws(EtcdError) {
       guard case .inspection(.lease(let lease, let page)) = try Reply(reply) else {
         throw .unexpectedReply
       }
       try keys.append { output in for key in page { output.append(element: 5, key) } }
       keyCount += page.count
-      turn.context.budget.charge(keys: page.count)
+      scope.context.budget.charge(keys: page.count)
       if includesKeys, let last = page.last, keyCount < lease.keyCount,
         last.count < CommandLimits.keyByteCount
       {
-        return turn.submit(.leaseKeys(id, from: last + [0], limit: .max), .serializable)
+        return scope.submit(.leaseKeys(id, from: last + [0], limit: .max), .serializable)
       }
-      keys.respond(&turn) { output in
+      keys.respond(&scope) { output in
         LeaseCalls.encode(id, ttl: Int64(lease.remaining / 1000), header, into: &output)
         output.append(field: 4, lease.ttl / 1000)
       }
     } catch {
       guard error == .leaseNotFound else { throw error }
       // etcd reports a missing or expired lease with a TTL of -1 instead of an error.
-      turn.respond { LeaseCalls.encode(id, ttl: -1, header, into: &$0) }
+      scope.respond { LeaseCalls.encode(id, ttl: -1, header, into: &$0) }
     }
   }
 }
@@ -90,15 +90,15 @@ struct LeaseListCall: EtcdCall {
 
   private static let pageLimit: UInt32 = 250
 
-  func handle(message: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
-    guard turn.acquire(.collect) else { return }
-    turn.submit(.leases(after: 0, limit: Self.pageLimit))
+  func handle(message: borrowing Span<UInt8>, _ scope: inout EtcdScope) throws(EtcdError) {
+    guard scope.acquire(.collect) else { return }
+    scope.submit(.leases(after: 0, limit: Self.pageLimit))
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard case .inspection(.leases(let page)) = try Reply(reply) else { throw .unexpectedReply }
     try leases.append { output in
@@ -106,12 +106,12 @@ struct LeaseListCall: EtcdCall {
         output.append(message: 2) { $0.append(field: 1, lease.id) }
       }
     }
-    turn.context.budget.charge(keys: page.count)
+    scope.context.budget.charge(keys: page.count)
     if let last = page.last, page.count == Self.pageLimit {
-      return turn.submit(.leases(after: last.id, limit: Self.pageLimit), .serializable)
+      return scope.submit(.leases(after: last.id, limit: Self.pageLimit), .serializable)
     }
-    let header = turn.header()
-    leases.respond(&turn, header.encode)
+    let header = scope.header()
+    leases.respond(&scope, header.encode)
   }
 }
 
@@ -136,16 +136,16 @@ struct KeepAliveCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     let id = try ProtobufFields(message).integers[1]
     let step = nextStep(for: id)
     if cachedTTLs[id] == nil {
-      turn.submit(.lease(id, limit: 0), step: step)
-    } else if turn.context.now >= quietAt {
-      turn.submit(backgroundRenewal: .renewLeases([id]), step: step)
+      scope.submit(.lease(id, limit: 0), step: step)
+    } else if scope.context.now >= quietAt {
+      scope.submit(backgroundRenewal: .renewLeases([id]), step: step)
     } else {
-      turn.submit(.renewLeases([id]), step: step)
+      scope.submit(.renewLeases([id]), step: step)
     }
   }
 
@@ -158,7 +158,7 @@ struct KeepAliveCall: EtcdCall {
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard let (id, ttl) = pendingLeases.removeValue(forKey: step) else { return }
     do throws(EtcdError) {
@@ -166,27 +166,27 @@ struct KeepAliveCall: EtcdCall {
       case .inspection(.lease(let lease, _)):
         if cachedTTLs.count == Self.cacheCapacity { cachedTTLs = [:] }
         cachedTTLs[id] = lease.ttl
-        return turn.submit(.renewLeases([id]), step: nextStep(for: id))
-      case .renewed(let results): respond(id, ttl: results.first == true ? ttl : nil, &turn)
+        return scope.submit(.renewLeases([id]), step: nextStep(for: id))
+      case .renewed(let results): respond(id, ttl: results.first == true ? ttl : nil, &scope)
       default: throw .unexpectedReply
       }
     } catch {
       guard error == .leaseNotFound else { throw error }
-      respond(id, ttl: nil, &turn)
+      respond(id, ttl: nil, &scope)
     }
   }
 
   /// Reports a renewal with the lease's TTL in milliseconds, or `nil` if the lease doesn't exist.
-  private mutating func respond(_ id: UInt64, ttl: UInt64?, _ turn: inout EtcdTurn) {
+  private mutating func respond(_ id: UInt64, ttl: UInt64?, _ scope: inout EtcdScope) {
     if ttl == nil { cachedTTLs[id] = nil }
-    quietAt = turn.context.now.advanced(by: Self.quietPeriod)
-    let header = turn.header()
-    turn.send { LeaseCalls.encode(id, ttl: Int64((ttl ?? 0) / 1000), header, into: &$0) }
-    if isHalfClosed, pendingLeases.isEmpty { turn.end() }
+    quietAt = scope.context.now.advanced(by: Self.quietPeriod)
+    let header = scope.header()
+    scope.send { LeaseCalls.encode(id, ttl: Int64((ttl ?? 0) / 1000), header, into: &$0) }
+    if isHalfClosed, pendingLeases.isEmpty { scope.end() }
   }
 
-  mutating func handleEndOfStream(_ turn: inout EtcdTurn) {
+  mutating func handleEndOfStream(_ scope: inout EtcdScope) {
     isHalfClosed = true
-    if pendingLeases.isEmpty { turn.end() }
+    if pendingLeases.isEmpty { scope.end() }
   }
 }

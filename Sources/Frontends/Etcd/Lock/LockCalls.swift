@@ -47,29 +47,29 @@ struct AcquireCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     let request = try ServiceRequest(message)
     guard request.lease != 0 else {
       self.request = request
-      return turn.submit(.grantLease(ttl: Self.implicitLeaseTTL), step: Self.grantStep)
+      return scope.submit(.grantLease(ttl: Self.implicitLeaseTTL), step: Self.grantStep)
     }
-    try begin(request, &turn)
+    try begin(request, &scope)
   }
 
   private mutating func begin(
     _ request: ServiceRequest,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     var contender = try LockContender(name: request.name, lease: request.lease)
-    try contender.begin(value: isElection ? request.value : nil, &turn)
+    try contender.begin(value: isElection ? request.value : nil, &scope)
     self.contender = contender
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     if step == Self.renewStep {
       // A failed renewal is retried at the next interval. Leases don't expire while there is no
@@ -89,18 +89,18 @@ struct AcquireCall: EtcdCall {
       }
       request.lease = id
       implicitLease = id
-      timerDeadline = turn.context.now.advanced(by: Self.renewalInterval)
-      return try begin(request, &turn)
+      timerDeadline = scope.context.now.advanced(by: Self.renewalInterval)
+      return try begin(request, &scope)
     }
     guard
-      case .acquired(let lease, let current)? = try contender?.handleReply(reply, to: step, &turn),
+      case .acquired(let lease, let current)? = try contender?.handleReply(reply, to: step, &scope),
       let contender
     else {
       return
     }
-    var header = turn.header(current)
+    var header = scope.header(current)
     if isElection { header.revision = contender.joinRevision.rawValue }
-    turn.respond { [isElection] output in
+    scope.respond { [isElection] output in
       header.encode(into: &output)
       guard isElection else { return output.append(field: 2, contender.key) }
       output.append(message: 2) { leader in
@@ -115,20 +115,20 @@ struct AcquireCall: EtcdCall {
   mutating func handleEvent(
     _ encodedEvent: EncodedWatchEvent,
     for watch: UInt32,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
-    try contender?.handleEvent(encodedEvent, for: watch, &turn)
+    try contender?.handleEvent(encodedEvent, for: watch, &scope)
   }
 
-  mutating func handleTimer(_ turn: inout EtcdTurn) {
+  mutating func handleTimer(_ scope: inout EtcdScope) {
     guard let implicitLease else { return }
-    timerDeadline = turn.context.now.advanced(by: Self.renewalInterval)
-    turn.submit(.renewLeases([implicitLease]), step: Self.renewStep)
+    timerDeadline = scope.context.now.advanced(by: Self.renewalInterval)
+    scope.submit(.renewLeases([implicitLease]), step: Self.renewStep)
   }
 
-  func cancel(_ turn: inout EtcdTurn) {
-    contender?.cancel(&turn)
-    if let implicitLease { turn.submit(.revokeLease(implicitLease), step: Self.revokeStep) }
+  func cancel(_ scope: inout EtcdScope) {
+    contender?.cancel(&scope)
+    if let implicitLease { scope.submit(.revokeLease(implicitLease), step: Self.revokeStep) }
   }
 }
 
@@ -154,112 +154,112 @@ struct LeaderCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     let name = try ServiceRequest(message).name
     guard name.count < CommandLimits.keyByteCount else { throw .tooLarge }
     self.name = name
-    try resume(&turn)
+    try resume(&scope)
   }
 
   /// Starts looking for the leader.
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) {
-    guard scan == nil, turn.acquire(.scan) else { return }
+  mutating func resume(_ scope: inout EtcdScope) throws(EtcdError) {
+    guard scan == nil, scope.acquire(.scan) else { return }
     var request = RangeRequest()
     request.key = LockContender.prefix(of: name)
     request.end = KeyRange(prefix: request.key).end ?? [0]
     scan = try RangeScan(request)
-    scan?.requestNextPage(&turn, step: Self.lookupStep)
+    scan?.requestNextPage(&scope, step: Self.lookupStep)
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard step == Self.lookupStep, var scan = scan.take() else {
       _ = try Reply(reply)
       return
     }
-    let entries = try scan.handle(reply, &turn.context.budget).map { $0.copied(from: reply) }
+    let entries = try scan.handle(reply, &scope.context.budget).map { $0.copied(from: reply) }
     oldest = ([oldest].compactMap(\.self) + entries).min { $0.created < $1.created }
-    guard !scan.requestNextPage(&turn, step: Self.lookupStep) else {
+    guard !scan.requestNextPage(&scope, step: Self.lookupStep) else {
       self.scan = scan
       return
     }
-    turn.release(.scan)
+    scope.release(.scan)
     let leader = oldest.take()
     guard leader != nil || isStreaming else { throw EtcdError(.unknown, "election: no leader") }
-    if let leader { sendLeader(leader, at: scan.revision, &turn) }
+    if let leader { sendLeader(leader, at: scan.revision, &scope) }
     guard isStreaming else { return }
     if !isWatching {
       isWatching = true
       let start = Revision(scan.revision.rawValue + 1)
       let range = KeyRange(prefix: LockContender.prefix(of: name))
-      turn.watch(1, range, from: start, step: Self.watchStep)
+      scope.watch(1, range, from: start, step: Self.watchStep)
     }
     if needsRefresh {
       needsRefresh = false
-      turn.yield()
+      scope.yield()
     }
   }
 
   private mutating func sendLeader(
     _ leader: KeyValue,
     at revision: Revision,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) {
     guard leader.modified != lastSentRevision else { return }
     lastSentRevision = leader.modified
-    let header = turn.header(revision)
+    let header = scope.header(revision)
     let body: (inout [UInt8]) -> Void = { output in
       header.encode(into: &output)
       leader.encodeForEtcd(field: 2, into: &output)
     }
-    if isStreaming { turn.send(body) } else { turn.respond(body) }
+    if isStreaming { scope.send(body) } else { scope.respond(body) }
   }
 
   mutating func handleEvent(
     _ encodedEvent: EncodedWatchEvent,
     for watch: UInt32,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     if encodedEvent.compactedBelow != nil { isWatching = false }
-    if scan == nil { turn.yield() } else { needsRefresh = true }
+    if scan == nil { scope.yield() } else { needsRefresh = true }
   }
 
-  func cancel(_ turn: inout EtcdTurn) { if isWatching { turn.cancelWatch(1) } }
+  func cancel(_ scope: inout EtcdScope) { if isWatching { scope.cancelWatch(1) } }
 }
 
 /// The `Unlock`, `Proclaim`, and `Resign` RPCs.
 enum LockCalls {
-  static let unlock = UnaryCall { (message, turn) throws(EtcdError) in
+  static let unlock = UnaryCall { (message, scope) throws(EtcdError) in
     let key = try ServiceRequest(message).name
     guard case .single(let key) = try EtcdKeys(key, end: []) else { throw .emptyKey }
-    turn.submit(.operation(.delete(Delete(key: key))))
-  } onReply: { (reply, turn) throws(EtcdError) in
+    scope.submit(.operation(.delete(Delete(key: key))))
+  } onReply: { (reply, scope) throws(EtcdError) in
     guard case .deleted(let result) = try Reply(reply) else { throw .unexpectedReply }
-    turn.respondWithHeader(at: result.revision)
+    scope.respondWithHeader(at: result.revision)
   }
 
   /// Updates the election leader's value without starting a new election.
-  static let proclaim = UnaryCall { (message, turn) throws(EtcdError) in
+  static let proclaim = UnaryCall { (message, scope) throws(EtcdError) in
     let leader = try LeaderRequest(message)
     let put = try PutRequest(key: leader.key, value: leader.value, lease: leader.lease).operation
-    submitIfLeader(leader, operation: put, &turn)
-  } onReply: { (reply, turn) throws(EtcdError) in
+    submitIfLeader(leader, operation: put, &scope)
+  } onReply: { (reply, scope) throws(EtcdError) in
     guard case .transaction(let result) = try Reply(reply) else { throw .unexpectedReply }
     guard result.succeeded else { throw EtcdError(.unknown, "election: not leader") }
-    turn.respondWithHeader(at: result.revision)
+    scope.respondWithHeader(at: result.revision)
   }
 
   /// Resigns leadership, succeeding even if the caller is no longer the leader.
-  static let resign = UnaryCall { (message, turn) throws(EtcdError) in
+  static let resign = UnaryCall { (message, scope) throws(EtcdError) in
     let leader = try LeaderRequest(message)
-    submitIfLeader(leader, operation: .delete(Delete(key: leader.key)), &turn)
-  } onReply: { (reply, turn) throws(EtcdError) in
+    submitIfLeader(leader, operation: .delete(Delete(key: leader.key)), &scope)
+  } onReply: { (reply, scope) throws(EtcdError) in
     guard case .transaction(let result) = try Reply(reply) else { throw .unexpectedReply }
-    turn.respondWithHeader(at: result.revision)
+    scope.respondWithHeader(at: result.revision)
   }
 
   /// A `ProclaimRequest` or `ResignRequest` message, with the fields of its `LeaderKey`.
@@ -287,7 +287,7 @@ enum LockCalls {
   private static func submitIfLeader(
     _ leader: LeaderRequest,
     operation: Operation,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) {
     let createRevision = UInt64(clamping: leader.createRevision)
     let transaction = TransactionOperation(
@@ -296,6 +296,6 @@ enum LockCalls {
       ],
       then: [operation]
     )
-    turn.submit(.operation(.transaction(transaction)))
+    scope.submit(.operation(.transaction(transaction)))
   }
 }

@@ -52,7 +52,7 @@ struct LockContender: Sendable {
   /// Creates the contender's key, or reads it if one already exists for this lease.
   ///
   /// The outer transaction succeeds if there is no other contender, which acquires the lock.
-  mutating func begin(value: [UInt8]?, _ turn: inout EtcdTurn) throws(EtcdError) {
+  mutating func begin(value: [UInt8]?, _ scope: inout EtcdScope) throws(EtcdError) {
     pendingValue = value
     let put = try PutRequest(key: key, value: value ?? [], lease: lease).operation
     let join = TransactionOperation(
@@ -65,17 +65,17 @@ struct LockContender: Sendable {
       then: [put],
       otherwise: [.transaction(join)]
     )
-    turn.submit(.operation(.transaction(transaction)), step: Step.createKey.rawValue)
+    scope.submit(.operation(.transaction(transaction)), step: Step.createKey.rawValue)
   }
 
   /// Handles a native reply and returns whether the lock has been acquired.
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) -> Progress {
     guard step != Step.listPredecessors.rawValue else {
-      try handlePredecessors(reply, &turn)
+      try handlePredecessors(reply, &scope)
       return .waiting
     }
     switch (Step(rawValue: step), try Reply(reply)) {
@@ -92,12 +92,12 @@ struct LockContender: Sendable {
           let put = try PutRequest(key: key, value: value, lease: lease).operation
           let isSameKey = Compare(.created(key: key, createRevision.rawValue))
           let update = TransactionOperation(compares: [isSameKey], then: [put])
-          turn.submit(.operation(.transaction(update)), step: Step.proclaim.rawValue)
+          scope.submit(.operation(.transaction(update)), step: Step.proclaim.rawValue)
           break
         }
       }
-      try findPredecessors(&turn)
-    case (.proclaim, .transaction): try findPredecessors(&turn)
+      try findPredecessors(&scope)
+    case (.proclaim, .transaction): try findPredecessors(&scope)
     case (.confirm, .value(let revision, let entry)):
       // The lease may have expired during the wait, which deletes the key.
       guard let entry, entry.created == createRevision else {
@@ -111,29 +111,29 @@ struct LockContender: Sendable {
   }
 
   /// Starts a query for contender keys that were created before this one.
-  private mutating func findPredecessors(_ turn: inout EtcdTurn) throws(EtcdError) {
+  private mutating func findPredecessors(_ scope: inout EtcdScope) throws(EtcdError) {
     var request = RangeRequest()
     request.key = Self.prefix(of: name)
     request.end = KeyRange(prefix: request.key).end ?? [0]
     request.keysOnly = true
     request.revisionBounds[3] = Int64(clamping: createRevision.rawValue) - 1
     scan = try RangeScan(request)
-    scan?.requestNextPage(&turn, step: Step.listPredecessors.rawValue)
+    scan?.requestNextPage(&scope, step: Step.listPredecessors.rawValue)
   }
 
   private mutating func handlePredecessors(
     _ reply: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard var scan = scan.take() else { throw .unexpectedReply }
-    let entries = try scan.handle(reply, &turn.context.budget).map { $0.copied(from: reply) }
+    let entries = try scan.handle(reply, &scope.context.budget).map { $0.copied(from: reply) }
     predecessor = (entries + [predecessor].compactMap(\.self)).max { $0.created < $1.created }
-    if scan.requestNextPage(&turn, step: Step.listPredecessors.rawValue) {
+    if scan.requestNextPage(&scope, step: Step.listPredecessors.rawValue) {
       self.scan = scan
     } else if let predecessor = predecessor.take() {
-      watchForDeletion(of: predecessor.key, after: scan.revision, &turn)
+      watchForDeletion(of: predecessor.key, after: scan.revision, &scope)
     } else {
-      turn.submit(.get(Get(key: key)), step: Step.confirm.rawValue)
+      scope.submit(.get(Get(key: key)), step: Step.confirm.rawValue)
     }
   }
 
@@ -141,12 +141,12 @@ struct LockContender: Sendable {
   private mutating func watchForDeletion(
     of key: [UInt8],
     after revision: Revision,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) {
     currentWatchID += 1
     let range = KeyRange(from: key, to: key + [0])
     let start = Revision(revision.rawValue + 1)
-    turn.watch(currentWatchID, range, from: start, step: Step.watch.rawValue) {
+    scope.watch(currentWatchID, range, from: start, step: Step.watch.rawValue) {
       $0.excludesPuts = true
     }
   }
@@ -156,25 +156,25 @@ struct LockContender: Sendable {
   mutating func handleEvent(
     _ encodedEvent: EncodedWatchEvent,
     for watch: UInt32,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard watch == currentWatchID,
       !encodedEvent.changes.isEmpty || encodedEvent.compactedBelow != nil
     else { return }
     currentWatchID += 1
-    turn.cancelWatch(watch, step: Step.cancelWatch.rawValue)
-    try findPredecessors(&turn)
+    scope.cancelWatch(watch, step: Step.cancelWatch.rawValue)
+    try findPredecessors(&scope)
   }
 
   /// Leaves the queue by canceling the watch and deleting the contender's key.
   ///
   /// The key stays unless an older one exists. The deletion can be delayed, and by then a retry
   /// with the same lease, which shares the key, may have acquired the lock.
-  func cancel(_ turn: inout EtcdTurn) {
-    turn.cancelWatch(currentWatchID, step: Step.cancelWatch.rawValue)
+  func cancel(_ scope: inout EtcdScope) {
+    scope.cancelWatch(currentWatchID, step: Step.cancelWatch.rawValue)
     // A client that is sent away retries on another node, and must keep its place in the queue.
-    let state = turn.context.node.service
-    let isSentAway = EtcdCalls.mustLeave(state) && turn.context.now >= state.streamDeadline()
+    let state = scope.context.node.service
+    let isSentAway = EtcdCalls.mustLeave(state) && scope.context.now >= state.streamDeadline()
     guard createRevision != .zero, !isSentAway else { return }
     let queue = KeyRange(prefix: Self.prefix(of: name))
     let leave = TransactionOperation(
@@ -182,6 +182,6 @@ struct LockContender: Sendable {
       then: [],
       otherwise: [.delete(Delete(key: key))]
     )
-    turn.submit(.operation(.transaction(leave)), step: Step.release.rawValue)
+    scope.submit(.operation(.transaction(leave)), step: Step.release.rawValue)
   }
 }

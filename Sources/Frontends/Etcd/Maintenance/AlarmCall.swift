@@ -13,7 +13,7 @@ struct AlarmCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     let fields = try ProtobufFields(message).integers
     kind = Alarm.Kind(rawValue: UInt8(clamping: fields[3]))
@@ -22,34 +22,34 @@ struct AlarmCall: EtcdCall {
       throw EtcdError(.invalidArgument, "roost: invalid alarm action or type")
     }
     // Wait until this node has applied all earlier changes to the alarms.
-    guard action != .get else { return turn.submit(Query.status, step: Step.readBarrier.rawValue) }
-    guard let kind else { return respond([], &turn) }
+    guard action != .get else { return scope.submit(Query.status, step: Step.readBarrier.rawValue) }
+    guard let kind else { return respond([], &scope) }
     let alarm = Alarm(kind, member: member)
-    turn.submit(.setAlarm(alarm, isActive: action == .activate), step: Step.change.rawValue)
+    scope.submit(.setAlarm(alarm, isActive: action == .activate), step: Step.change.rawValue)
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     switch Step(rawValue: step) {
     case .change?:
       // The alarm was already inactive.
       if (try? Reply(decodingAll: reply)) == .failure(Failure(.conditionFailed)) {
-        return respond([], &turn)
+        return respond([], &scope)
       }
       guard case .done = try Reply(reply), let kind else { throw .unexpectedReply }
-      respond([Alarm(kind, member: member)], &turn)
+      respond([Alarm(kind, member: member)], &scope)
     case .readBarrier?:
       _ = try Reply(reply)
-      respond(turn.context.node.alarms.filter { kind == nil || $0.kind == kind }, &turn)
+      respond(scope.context.node.alarms.filter { kind == nil || $0.kind == kind }, &scope)
     case nil: throw .unexpectedReply
     }
   }
 
-  private func respond(_ alarms: [Alarm], _ turn: inout EtcdTurn) {
-    turn.respondWithHeader { output in
+  private func respond(_ alarms: [Alarm], _ scope: inout EtcdScope) {
+    scope.respondWithHeader { output in
       for alarm in alarms {
         output.append(message: 2) { nested in
           nested.append(field: 1, alarm.member)

@@ -6,12 +6,12 @@ import RoostWire
 ///
 /// As in etcd, every user may call `MemberList` and `Status`, which many programs do at startup.
 enum ClusterCalls {
-  static let members = UnaryCall { (_, turn) throws(EtcdError) in
-    let members = turn.context.node.members
-    var header = turn.header()
+  static let members = UnaryCall { (_, scope) throws(EtcdError) in
+    let members = scope.context.node.members
+    var header = scope.header()
     header.revision = 0
-    let scheme = turn.context.node.isEncrypted ? "https://" : "http://"
-    turn.respond { output in
+    let scheme = scope.context.node.isEncrypted ? "https://" : "http://"
+    scope.respond { output in
       header.encode(into: &output)
       for member in members {
         let address = scheme + member.address
@@ -26,11 +26,11 @@ enum ClusterCalls {
     }
   }
 
-  static let status = UnaryCall { (_, turn) throws(EtcdError) in
-    turn.submit(.status, isDelegated: true)
-  } onReply: { (reply, turn) throws(EtcdError) in
+  static let status = UnaryCall { (_, scope) throws(EtcdError) in
+    scope.submit(.status, isDelegated: true)
+  } onReply: { (reply, scope) throws(EtcdError) in
     let status = try NodeStatus(decodingStatus: reply)
-    turn.respondWithHeader(at: status.revision) { output in
+    scope.respondWithHeader(at: status.revision) { output in
       output.append(field: 2, EtcdMethod.serverVersion)
       output.append(field: 3, status.etcdDatabaseSize)
       output.append(field: 4, status.leader.rawValue)
@@ -50,18 +50,18 @@ enum ClusterCalls {
     }
   }
 
-  static let moveLeader = UnaryCall { (message, turn) throws(EtcdError) in
+  static let moveLeader = UnaryCall { (message, scope) throws(EtcdError) in
     let target = NodeID(try ProtobufFields(message).integers[1])
     // In a native request, 0 means any member.
     guard target != .zero else { throw .badTransferee }
-    turn.submit(.transferLeadership(target, term: turn.context.node.term))
-  } onReply: { (reply, turn) throws(EtcdError) in
+    scope.submit(.transferLeadership(target, term: scope.context.node.term))
+  } onReply: { (reply, scope) throws(EtcdError) in
     _ = try Reply(reply)
-    turn.respondWithHeader()
+    scope.respondWithHeader()
   }
 
   /// Implements `Defragment` as a no-op, because the journal reclaims space automatically.
-  static let noOp = UnaryCall { (_, turn) throws(EtcdError) in turn.respondWithHeader() }
+  static let noOp = UnaryCall { (_, scope) throws(EtcdError) in scope.respondWithHeader() }
 }
 
 /// Implements `Hash` and `HashKV`, which checksum the store so that members can be compared.
@@ -74,33 +74,33 @@ struct HashCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     let requested = isHashKV ? try ProtobufFields(message).signed(1) : 0
     revision = Revision(UInt64(clamping: requested))
-    guard turn.acquire(.scan) else { return }
-    requestPage(.all, &turn)
+    guard scope.acquire(.scan) else { return }
+    requestPage(.all, &scope)
   }
 
-  private func requestPage(_ range: KeyRange, _ turn: inout EtcdTurn) {
+  private func requestPage(_ range: KeyRange, _ scope: inout EtcdScope) {
     var query = RangeQuery(range)
     query.revision = revision
     query.byteLimit = UInt32(RangeScan.pageByteLimit)
     // Read locally so that the hash reflects this member's state.
-    turn.submit(.range(query), turn.localReadLevel)
+    scope.submit(.range(query), scope.localReadLevel)
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard case .page(let page) = try Reply(reply) else { throw .unexpectedReply }
     revision = page.revision
-    turn.context.budget.charge(keys: 2 * page.entries.count)
+    scope.context.budget.charge(keys: 2 * page.entries.count)
     for entry in page.entries { checksum.update(with: entry.encoded().span) }
-    if let next = page.next { return requestPage(KeyRange(from: next, to: nil), &turn) }
-    turn.respondWithHeader { output in
+    if let next = page.next { return requestPage(KeyRange(from: next, to: nil), &scope) }
+    scope.respondWithHeader { output in
       output.append(field: 2, UInt64(checksum.value))
       guard isHashKV else { return }
       output.append(field: 4, revision.rawValue)
@@ -114,13 +114,13 @@ struct HashCall: EtcdCall {
 struct HealthCall: EtcdCall {
   let isStreaming: Bool
 
-  func handle(message: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
-    turn.context.gate.didServePublicRequest = true
+  func handle(message: borrowing Span<UInt8>, _ scope: inout EtcdScope) throws(EtcdError) {
+    scope.context.gate.didServePublicRequest = true
     let isKnown = try ProtobufFields(message).bytes[1].isEmpty
     guard isKnown || isStreaming else { throw EtcdError(.notFound, "unknown service") }
     let serving: UInt64 = 1
     let serviceUnknown: UInt64 = 3
     let body: (inout [UInt8]) -> Void = { $0.append(field: 1, isKnown ? serving : serviceUnknown) }
-    if isStreaming { turn.send(body) } else { turn.respond(body) }
+    if isStreaming { scope.send(body) } else { scope.respond(body) }
   }
 }

@@ -18,47 +18,47 @@ struct SnapshotCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
-    guard turn.acquire(.collect) else { return }
-    queueDeadline = turn.context.now.advanced(by: Self.queueTimeout)
-    submit(.begin, &turn)
+    guard scope.acquire(.collect) else { return }
+    queueDeadline = scope.context.now.advanced(by: Self.queueTimeout)
+    submit(.begin, &scope)
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     switch try? BackupReply(decodingAll: reply) {
     case .started(let start)?:
       backupID = start.id
-      turn.yield()
+      scope.yield()
     case .part(_, let isLast, let bytes)?:
       offset += UInt64(bytes.count)
-      if !bytes.isEmpty { try forward(bytes, &turn) }
-      guard isLast else { return turn.yield() }
-      cancel(&turn)
-      turn.end()
+      if !bytes.isEmpty { try forward(bytes, &scope) }
+      guard isLast else { return scope.yield() }
+      cancel(&scope)
+      scope.end()
     case .failure(let failure)?:
-      guard failure.code == .busy, turn.context.now < queueDeadline else {
+      guard failure.code == .busy, scope.context.now < queueDeadline else {
         throw Self.error(for: failure)
       }
-      submit(.begin, &turn)
+      submit(.begin, &scope)
     case .ended?, nil: throw .unexpectedReply
     }
   }
 
-  mutating func resume(_ turn: inout EtcdTurn) {
-    if let backupID { submit(.part(of: backupID, from: offset), &turn) }
+  mutating func resume(_ scope: inout EtcdScope) {
+    if let backupID { submit(.part(of: backupID, from: offset), &scope) }
   }
 
-  mutating func cancel(_ turn: inout EtcdTurn) {
-    if let id = backupID.take() { submit(.end(id), &turn) }
+  mutating func cancel(_ scope: inout EtcdScope) {
+    if let id = backupID.take() { submit(.end(id), &scope) }
   }
 
   /// Sends a part to the client, except for the first one, which is the size of the database.
-  private mutating func forward(_ part: [UInt8], _ turn: inout EtcdTurn) throws(EtcdError) {
+  private mutating func forward(_ part: [UInt8], _ scope: inout EtcdScope) throws(EtcdError) {
     guard let previous = remainingByteCount else {
       var input = part.span
       guard let byteCount = try? input.read(UInt64.self) else { throw .unexpectedReply }
@@ -67,23 +67,23 @@ struct SnapshotCall: EtcdCall {
     }
     let remaining = previous - min(previous, UInt64(part.count))
     remainingByteCount = remaining
-    turn.send { output in
+    scope.send { output in
       output.append(field: 2, remaining)
       output.append(field: 3, part)
       output.append(field: 4, EtcdMethod.clusterVersion)
     }
   }
 
-  private func submit(_ request: BackupRequest, _ turn: inout EtcdTurn) {
+  private func submit(_ request: BackupRequest, _ scope: inout EtcdScope) {
     let isStart = request == .begin
-    let correlationID = turn.correlationID(isStart ? 0 : 1)
-    let timeout = turn.retryTimeout
-    turn.output.appendRequest(
+    let correlationID = scope.correlationID(isStart ? 0 : 1)
+    let timeout = scope.retryTimeout
+    scope.output.appendRequest(
       .backup,
       correlationID: correlationID,
       retryTimeout: isStart ? timeout : .zero
     ) { request.encode(into: &$0) }
-    turn.output.requests[turn.output.requests.count - 1].exportsSnapshot = isStart
+    scope.output.requests[scope.output.requests.count - 1].exportsSnapshot = isStart
   }
 
   private static func error(for failure: Failure) -> EtcdError {

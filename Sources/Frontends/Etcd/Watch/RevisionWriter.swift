@@ -23,17 +23,18 @@ struct RevisionWriter: Sendable {
 
   var isFinished: Bool { remainingByteCount == 0 }
 
-  func requestPage(_ turn: inout EtcdTurn) {
-    guard turn.acquire(.scan) else { return }
-    turn.submit(.changes(request, offset: offset), .serializable, step: Self.step)
+  func requestPage(_ scope: inout EtcdScope) {
+    guard scope.acquire(.scan) else { return }
+    scope.submit(.changes(request, offset: offset), .serializable, step: Self.step)
   }
 
   /// Sends a page of changes.
   ///
   /// A message can't be abandoned, so an error ends the stream. The client then watches again from
   /// this revision, and learns of a compaction in the usual way.
-  mutating func sendPage(_ reply: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
-    turn.release(.scan)
+  mutating func sendPage(_ reply: borrowing Span<UInt8>, _ scope: inout EtcdScope) throws(EtcdError)
+  {
+    scope.release(.scan)
     let page: Reply
     do throws(EtcdError) {
       page = try Reply(reply)
@@ -44,12 +45,12 @@ struct RevisionWriter: Sendable {
       throw .unexpectedReply
     }
     var bytes: [UInt8] = []
-    for change in changes { EncodedWatchEvent.encode(change, into: &bytes, &turn.context.budget) }
+    for change in changes { EncodedWatchEvent.encode(change, into: &bytes, &scope.context.budget) }
     remainingByteCount -= bytes.count
     guard remainingByteCount == 0 || remainingByteCount > 0 && nextOffset > 0 else {
       throw .unexpectedReply
     }
     offset = nextOffset
-    if !bytes.isEmpty { turn.send(chunk: bytes) }
+    if !bytes.isEmpty { scope.send(chunk: bytes) }
   }
 }

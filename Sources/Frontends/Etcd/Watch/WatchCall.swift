@@ -135,18 +135,18 @@ struct WatchCall: EtcdCall {
 
   mutating func handle(
     message: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     let request = try EtcdError.decoding(message, Self.decodeRequest)
     switch request {
-    case .create(let createRequest)?: create(createRequest, &turn)
+    case .create(let createRequest)?: create(createRequest, &scope)
     case .cancel(let id)?:
       guard let internalID = internalIDs[id], let watch = watches[internalID] else { return }
-      if watch.isAwaitingBarrier { return confirmCancellation(internalID, &turn) }
-      turn.cancelWatch(internalID, step: registerStep(.cancellation(internalID)))
+      if watch.isAwaitingBarrier { return confirmCancellation(internalID, &scope) }
+      scope.cancelWatch(internalID, step: registerStep(.cancellation(internalID)))
     case .progress?:
       waitingProgressCount = min(waitingProgressCount + 1, Self.maxProgressRequests)
-      requestProgress(&turn)
+      requestProgress(&scope)
     case nil: break
     }
   }
@@ -207,12 +207,12 @@ struct WatchCall: EtcdCall {
     return lastStep
   }
 
-  private mutating func create(_ createRequest: CreateRequest, _ turn: inout EtcdTurn) {
+  private mutating func create(_ createRequest: CreateRequest, _ scope: inout EtcdScope) {
     guard createRequest.startRevision >= 0 else {
-      return reject(because: EtcdError.compacted.message, &turn)
+      return reject(because: EtcdError.compacted.message, &scope)
     }
     guard createRequest.id == 0 || internalIDs[createRequest.id] == nil else {
-      return reject(because: "mvcc: duplicate watch ID provided on the WatchStream", &turn)
+      return reject(because: "mvcc: duplicate watch ID provided on the WatchStream", &scope)
     }
     let keys: EtcdKeys
     do throws(EtcdError) {
@@ -221,15 +221,15 @@ struct WatchCall: EtcdCall {
         end: createRequest.end
       )
     } catch {
-      return reject(because: error.message, &turn)
+      return reject(because: error.message, &scope)
     }
     guard let range = keys.range else {
-      return reject(because: "mvcc: watcher range is empty", &turn)
+      return reject(because: "mvcc: watcher range is empty", &scope)
     }
     // A full table doubles, and wouldn't shrink again if the server then rejected the watch.
-    guard watches.count < watches.capacity || tableByteCount <= turn.context.freeStateByteCount
+    guard watches.count < watches.capacity || tableByteCount <= scope.context.freeStateByteCount
     else {
-      return reject(because: Self.tooManyWatches, &turn)
+      return reject(because: Self.tooManyWatches, &scope)
     }
     while createRequest.id == 0, internalIDs[nextID] != nil { nextID += 1 }
     let id = createRequest.id == 0 ? nextID : createRequest.id
@@ -237,23 +237,23 @@ struct WatchCall: EtcdCall {
       id: id,
       range: range,
       options: createRequest,
-      requestedAt: turn.currentRevision
+      requestedAt: scope.currentRevision
     )
     if createRequest.id == 0 { nextID += 1 }
-    watch.isAwaitingBarrier = createRequest.startRevision > 0 && turn.isLagging
+    watch.isAwaitingBarrier = createRequest.startRevision > 0 && scope.isLagging
     lastInternalID &+= 1
     watches[lastInternalID] = watch
     boundsByteCount += watch.boundsByteCount
     internalIDs[id] = lastInternalID
-    guard watch.isAwaitingBarrier else { return startWatch(lastInternalID, &turn) }
+    guard watch.isAwaitingBarrier else { return startWatch(lastInternalID, &scope) }
     // Wait for this node to catch up with a linearizable read that every user may make.
-    turn.submit(Query.status, step: registerStep(.readBarrier(lastInternalID)))
+    scope.submit(Query.status, step: registerStep(.readBarrier(lastInternalID)))
   }
 
-  private mutating func startWatch(_ internalID: UInt32, _ turn: inout EtcdTurn) {
+  private mutating func startWatch(_ internalID: UInt32, _ scope: inout EtcdScope) {
     guard let watch = watches[internalID] else { return }
     watches[internalID]?.isAwaitingBarrier = false
-    turn.watch(
+    scope.watch(
       internalID,
       watch.range,
       from: Revision(UInt64(clamping: watch.options.startRevision)),
@@ -262,8 +262,8 @@ struct WatchCall: EtcdCall {
     )
   }
 
-  private func reject(_ id: Int64 = -1, because reason: String, _ turn: inout EtcdTurn) {
-    send(id, at: nil, &turn) { output in
+  private func reject(_ id: Int64 = -1, because reason: String, _ scope: inout EtcdScope) {
+    send(id, at: nil, &scope) { output in
       output.append(field: 3, true)
       output.append(field: 4, true)
       output.append(field: 6, reason)
@@ -272,42 +272,42 @@ struct WatchCall: EtcdCall {
 
   // MARK: Progress
 
-  private mutating func requestProgress(_ turn: inout EtcdTurn) {
+  private mutating func requestProgress(_ scope: inout EtcdScope) {
     guard submittedProgressCount == 0, waitingProgressCount > 0 else { return }
     submittedProgressCount = waitingProgressCount
     waitingProgressCount = 0
     timerDeadline = .distantFuture
-    turn.submit(.progress, step: Self.progressStep)
+    scope.submit(.progress, step: Self.progressStep)
   }
 
   /// Answers the submitted progress requests, or keeps them until the watches have caught up.
   private mutating func handleProgress(
     _ reply: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     let count = submittedProgressCount
     submittedProgressCount = 0
     do throws(EtcdError) {
       guard case .watching(let next) = try Reply(reply) else { throw .unexpectedReply }
       // Clients resume all watches from `next`, so wait while one of them starts later.
-      turn.context.budget.charge(steps: watches.count)
+      scope.context.budget.charge(steps: watches.count)
       guard watches.values.allSatisfy({ $0.options.startRevision <= next.rawValue }) else {
         throw .futureRevision
       }
       #if INJECTED_BUGS
-      if turn.context.injectedBug == .progressGoesBackward { deliveredRevision = .zero }
+      if scope.context.injectedBug == .progressGoesBackward { deliveredRevision = .zero }
       #endif
       // Newer events can overtake the reply to a request that was submitted in the middle of the
       // server's turn. Timers fire before a turn applies entries, so the next reply is current.
-      guard next > deliveredRevision else { return retryProgress(count, at: turn.context.now) }
+      guard next > deliveredRevision else { return retryProgress(count, at: scope.context.now) }
       // All events before revision `next` have already been sent.
-      for _ in 0..<count { send(-1, at: Revision(next.rawValue - 1), &turn) { _ in } }
-      requestProgress(&turn)
+      for _ in 0..<count { send(-1, at: Revision(next.rawValue - 1), &scope) { _ in } }
+      requestProgress(&scope)
     } catch {
       guard [.tooManyRequests, .timedOut, .noLeader, .futureRevision].contains(error) else {
         throw error
       }
-      retryProgress(count, at: turn.context.now.advanced(by: Self.progressRetryDelay))
+      retryProgress(count, at: scope.context.now.advanced(by: Self.progressRetryDelay))
     }
   }
 
@@ -316,36 +316,36 @@ struct WatchCall: EtcdCall {
     timerDeadline = deadline
   }
 
-  mutating func handleTimer(_ turn: inout EtcdTurn) { requestProgress(&turn) }
+  mutating func handleTimer(_ scope: inout EtcdScope) { requestProgress(&scope) }
 
   // MARK: Native replies
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
-    if step == RevisionWriter.step { return try writePage(reply, &turn) }
-    if step == Self.progressStep { return try handleProgress(reply, &turn) }
+    if step == RevisionWriter.step { return try writePage(reply, &scope) }
+    if step == Self.progressStep { return try handleProgress(reply, &scope) }
     guard let step = pendingSteps.removeValue(forKey: step) else { return }
     guard let reply = try? Reply(decodingAll: reply) else { throw .unexpectedReply }
     switch step {
     case .readBarrier(let internalID):
-      guard case .failure(let failure) = reply else { return startWatch(internalID, &turn) }
-      try failCreation(internalID, failure, &turn)
-    case .creation(let internalID): try didCreate(internalID, reply, &turn)
-    case .cancellation(let internalID): confirmCancellation(internalID, &turn)
+      guard case .failure(let failure) = reply else { return startWatch(internalID, &scope) }
+      try failCreation(internalID, failure, &scope)
+    case .creation(let internalID): try didCreate(internalID, reply, &scope)
+    case .cancellation(let internalID): confirmCancellation(internalID, &scope)
     }
   }
 
   private mutating func didCreate(
     _ internalID: UInt32,
     _ reply: Reply,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard let watch = watches[internalID] else {
       // The server retried the creation after the client canceled the watch.
-      if case .watching = reply { turn.cancelWatch(internalID) }
+      if case .watching = reply { scope.cancelWatch(internalID) }
       return
     }
     switch reply {
@@ -355,15 +355,15 @@ struct WatchCall: EtcdCall {
       sendCreated(
         internalID,
         at: startsAtLatest ? Revision(startRevision.rawValue - 1) : nil,
-        &turn
+        &scope
       )
       watches[internalID]?.pendingEvents = []
       postponedEvents += watch.pendingEvents.map { ($0, internalID) }
-      deliverPostponedEvents(&turn)
+      deliverPostponedEvents(&scope)
     case .failure(let failure) where failure.code == .compacted:
-      sendCreated(internalID, at: nil, &turn)
-      terminateWatch(internalID, compactRevision: Revision(failure.detail), &turn)
-    case .failure(let failure): try failCreation(internalID, failure, &turn)
+      sendCreated(internalID, at: nil, &scope)
+      terminateWatch(internalID, compactRevision: Revision(failure.detail), &scope)
+    case .failure(let failure): try failCreation(internalID, failure, &scope)
     // The client canceled the watch before it started, and that reply comes next.
     case .done: break
     default: throw .unexpectedReply
@@ -374,19 +374,19 @@ struct WatchCall: EtcdCall {
   private mutating func failCreation(
     _ internalID: UInt32,
     _ failure: Failure,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard let id = watches[internalID]?.id else { return }
     let error = EtcdError(failure)
     if error.code == .permissionDenied {
       // etcd checks permissions before it assigns an ID.
       if watches[internalID]?.options.id == 0, nextID == id + 1 { nextID = id }
-      reject(because: "rpc error: code = PermissionDenied desc = \(error.message)", &turn)
+      reject(because: "rpc error: code = PermissionDenied desc = \(error.message)", &scope)
     } else if failure.code == .limitReached || failure.code == .quotaExceeded {
-      reject(id, because: Self.tooManyWatches, &turn)
+      reject(id, because: Self.tooManyWatches, &scope)
     } else {
       guard error == .tooManyRequests else { throw error }
-      reject(id, because: error.message, &turn)
+      reject(id, because: error.message, &scope)
     }
     removeWatch(internalID)
   }
@@ -394,18 +394,18 @@ struct WatchCall: EtcdCall {
   private mutating func sendCreated(
     _ internalID: UInt32,
     at revision: Revision?,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) {
     guard let watch = watches[internalID], !watch.isCreated else { return }
     watches[internalID]?.isCreated = true
-    send(watch.id, at: revision, &turn) { $0.append(field: 3, true) }
+    send(watch.id, at: revision, &scope) { $0.append(field: 3, true) }
   }
 
-  private mutating func confirmCancellation(_ internalID: UInt32, _ turn: inout EtcdTurn) {
+  private mutating func confirmCancellation(_ internalID: UInt32, _ scope: inout EtcdScope) {
     guard let id = watches[internalID]?.id else { return }
-    sendCreated(internalID, at: nil, &turn)
+    sendCreated(internalID, at: nil, &scope)
     removeWatch(internalID)
-    send(id, at: nil, &turn) { $0.append(field: 4, true) }
+    send(id, at: nil, &scope) { $0.append(field: 4, true) }
   }
 
   private mutating func removeWatch(_ internalID: UInt32) {
@@ -419,12 +419,12 @@ struct WatchCall: EtcdCall {
   private mutating func terminateWatch(
     _ internalID: UInt32,
     compactRevision: Revision,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) {
     guard let id = watches[internalID]?.id else { return }
     removeWatch(internalID)
     // Revision 0 in the header tells the client that the server initiated the cancellation.
-    send(id, at: .zero, &turn) { output in
+    send(id, at: .zero, &scope) { output in
       output.append(field: 4, true)
       // A compact revision of zero means that the user lost permission to read the range.
       guard compactRevision == .zero else {
@@ -437,11 +437,11 @@ struct WatchCall: EtcdCall {
   private func send(
     _ id: Int64,
     at revision: Revision?,
-    _ turn: inout EtcdTurn,
+    _ scope: inout EtcdScope,
     _ body: (inout [UInt8]) -> Void
   ) {
-    let header = turn.header(revision)
-    turn.send { output in
+    let header = scope.header(revision)
+    scope.send { output in
       header.encode(into: &output)
       output.append(field: 2, UInt64(bitPattern: id))
       body(&output)
@@ -463,22 +463,22 @@ struct WatchCall: EtcdCall {
   mutating func handleEvent(
     _ encodedEvent: EncodedWatchEvent,
     for internalID: UInt32,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
     guard watches[internalID]?.isCreated != false else {
       watches[internalID]?.pendingEvents.append(encodedEvent)
       return buffered.retain(encodedEvent)
     }
-    deliver(encodedEvent, internalID, &turn)
+    deliver(encodedEvent, internalID, &scope)
   }
 
   private mutating func deliver(
     _ encodedEvent: EncodedWatchEvent,
     _ internalID: UInt32,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) {
     if let compactRevision = encodedEvent.compactedBelow {
-      return terminateWatch(internalID, compactRevision: compactRevision, &turn)
+      return terminateWatch(internalID, compactRevision: compactRevision, &scope)
     }
     // Take the watch out of the table, so that appending to its chunks doesn't copy them.
     guard var watch = watches.removeValue(forKey: internalID) else { return }
@@ -486,26 +486,26 @@ struct WatchCall: EtcdCall {
     let isWholeRevision = watch.partial == nil && !encodedEvent.hasMore
     var assembled: PartialRevision?
     if isWholeRevision || watch.options.allowsFragments {
-      Self.forward(encodedEvent, to: &watch, &turn)
+      Self.forward(encodedEvent, to: &watch, &scope)
     } else {
-      assembled = assemble(encodedEvent, for: &watch, &turn)
+      assembled = assemble(encodedEvent, for: &watch, &scope)
     }
     watches[internalID] = watch
-    if let assembled { send(assembled, to: watch, internalID, &turn) }
+    if let assembled { send(assembled, to: watch, internalID, &scope) }
   }
 
   /// Sends an event as a message of its own, and records whether its revision continues.
   private static func forward(
     _ event: EncodedWatchEvent,
     to watch: inout Watch,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) {
     // An empty event can still end a revision that was split, or report progress.
     let needsEmpty = !event.hasMore && (watch.partial != nil || watch.options.notifiesProgress)
     guard !event.changes.isEmpty || needsEmpty else { return }
-    var start = responseStart(of: watch, at: event.revision, &turn)
+    var start = responseStart(of: watch, at: event.revision, &scope)
     start.append(field: 7, event.hasMore)
-    turn.send(chunks: [start, event.changes])
+    scope.send(chunks: [start, event.changes])
     watch.partial = event.hasMore ? PartialRevision(revision: event.revision) : nil
   }
 
@@ -516,13 +516,13 @@ struct WatchCall: EtcdCall {
   private mutating func assemble(
     _ fragment: EncodedWatchEvent,
     for watch: inout Watch,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) -> PartialRevision? {
     var partial = watch.partial.take() ?? PartialRevision(revision: fragment.revision)
     partial.byteCount += fragment.changes.count
-    if turn.usesJSON {
+    if scope.usesJSON {
       partial.jsonByteCount += ResponseTranscoder.byteCount(ofEvents: fragment.changes)
-      turn.context.budget.charge(jsonBytes: fragment.changes.count)
+      scope.context.budget.charge(jsonBytes: fragment.changes.count)
     }
     if partial.chunks != nil {
       partial.chunks?.append(fragment.changes)
@@ -532,23 +532,25 @@ struct WatchCall: EtcdCall {
       buffered.release(count: partial.chunks?.count ?? 0)
       return partial
     }
-    if !Self.canBuffer(partial, turn) { buffered.release(count: partial.chunks.take()?.count ?? 0) }
+    if !Self.canBuffer(partial, scope) {
+      buffered.release(count: partial.chunks.take()?.count ?? 0)
+    }
     watch.partial = partial
     return nil
   }
 
   /// Returns whether a revision, its connection, and the node are all within their memory limits.
-  private static func canBuffer(_ partial: PartialRevision, _ turn: borrowing EtcdTurn) -> Bool {
-    partial.byteCount <= revisionByteLimit && turn.connectionByteCount < connectionByteLimit
-      && turn.context.spareByteCount > 0
+  private static func canBuffer(_ partial: PartialRevision, _ scope: borrowing EtcdScope) -> Bool {
+    partial.byteCount <= revisionByteLimit && scope.connectionByteCount < connectionByteLimit
+      && scope.context.spareByteCount > 0
   }
 
   private static func responseStart(
     of watch: Watch,
     at revision: Revision,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) -> [UInt8] {
-    var start = turn.header(revision).encoded
+    var start = scope.header(revision).encoded
     start.append(field: 2, UInt64(bitPattern: watch.id))
     return start
   }
@@ -558,49 +560,49 @@ struct WatchCall: EtcdCall {
     _ partial: PartialRevision,
     to watch: Watch,
     _ internalID: UInt32,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) {
     guard partial.byteCount <= Self.maxChangesByteCount else {
       removeWatch(internalID)
-      turn.cancelWatch(internalID)
-      return send(watch.id, at: nil, &turn) { output in
+      scope.cancelWatch(internalID)
+      return send(watch.id, at: nil, &scope) { output in
         output.append(field: 4, true)
         output.append(field: 6, "roost: revision exceeds the 2 GiB message limit; use fragments")
       }
     }
-    let start = Self.responseStart(of: watch, at: partial.revision, &turn)
-    if turn.usesJSON, partial.byteCount > 0 {
+    let start = Self.responseStart(of: watch, at: partial.revision, &scope)
+    if scope.usesJSON, partial.byteCount > 0 {
       let byteCount = ResponseTranscoder.byteCount(
         ofWatchResponse: start,
         eventByteCount: partial.jsonByteCount
       )
-      turn.responses.append(.nextMessage(jsonByteCount: byteCount))
+      scope.responses.append(.nextMessage(jsonByteCount: byteCount))
     }
-    if let chunks = partial.chunks { return turn.send(chunks: [start] + chunks) }
+    if let chunks = partial.chunks { return scope.send(chunks: [start] + chunks) }
     var prefix: [UInt8] = []
     prefix.appendMessagePrefix(byteCount: start.count + partial.byteCount)
-    turn.send(chunk: prefix + start)
+    scope.send(chunk: prefix + start)
     var request = WatchRequest(watch: 0, range: watch.range, start: partial.revision)
     watch.options.configure(&request)
     writer = RevisionWriter(request, byteCount: partial.byteCount)
-    turn.yield()
+    scope.yield()
   }
 
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) { writer?.requestPage(&turn) }
+  mutating func resume(_ scope: inout EtcdScope) throws(EtcdError) { writer?.requestPage(&scope) }
 
   private mutating func writePage(
     _ reply: borrowing Span<UInt8>,
-    _ turn: inout EtcdTurn
+    _ scope: inout EtcdScope
   ) throws(EtcdError) {
-    try writer?.sendPage(reply, &turn)
-    guard writer?.isFinished == true else { return turn.yield() }
+    try writer?.sendPage(reply, &scope)
+    guard writer?.isFinished == true else { return scope.yield() }
     writer = nil
-    deliverPostponedEvents(&turn)
+    deliverPostponedEvents(&scope)
   }
 
-  private mutating func deliverPostponedEvents(_ turn: inout EtcdTurn) {
+  private mutating func deliverPostponedEvents(_ scope: inout EtcdScope) {
     while writer == nil, let (event, internalID) = postponedEvents.popFirst() {
-      deliver(event, internalID, &turn)
+      deliver(event, internalID, &scope)
       buffered.release(count: 1)
     }
     if postponedEvents.isEmpty { postponedEvents = [] }
@@ -608,9 +610,9 @@ struct WatchCall: EtcdCall {
 
   // MARK: Cancellation
 
-  mutating func cancel(_ turn: inout EtcdTurn) {
-    turn.context.budget.charge(keys: watches.count)
-    turn.abandonedWatches = watches.keys.sorted()
+  mutating func cancel(_ scope: inout EtcdScope) {
+    scope.context.budget.charge(keys: watches.count)
+    scope.abandonedWatches = watches.keys.sorted()
     watches = [:]
     internalIDs = [:]
   }

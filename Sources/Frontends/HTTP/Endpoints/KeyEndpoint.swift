@@ -46,8 +46,8 @@ enum KeyEndpoint {
     let level = try call.target.takeReadLevel()
     let cachedETag = call.head.ifNoneMatch
     let requiredETag = call.head.ifMatch
-    return UnaryExchange { turn in
-      turn.submit(.get(get), level)
+    return UnaryExchange { scope in
+      scope.submit(.get(get), level)
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .value(let revision, let entry) = reply else { throw .unexpectedReply }
       guard let entry else {
@@ -88,8 +88,8 @@ enum KeyEndpoint {
       keepsTTL: call.target.takeFlag("keepTtl")
     )
     let put = Put(key: key, value: call.body, options: options)
-    return UnaryExchange { (turn) throws(HTTPError) in
-      turn.submit(.operation(.put(put)), as: try turn.identity())
+    return UnaryExchange { (scope) throws(HTTPError) in
+      scope.submit(.operation(.put(put)), as: try scope.identity())
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .written(let result) = reply else { throw .unexpectedReply }
       var response = HTTPResponse(
@@ -109,8 +109,8 @@ enum KeyEndpoint {
     options.condition = try condition(call.head)
     options.fence = try fence(&call)
     let delete = Delete(key: key, options: options)
-    return UnaryExchange { (turn) throws(HTTPError) in
-      turn.submit(.operation(.delete(delete)), as: try turn.identity())
+    return UnaryExchange { (scope) throws(HTTPError) in
+      scope.submit(.operation(.delete(delete)), as: try scope.identity())
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .deleted(let result) = reply else { throw .unexpectedReply }
       return HTTPResponse(

@@ -33,22 +33,22 @@ struct KeyList: HTTPExchange {
     return UInt32(limit)
   }
 
-  func begin(_ turn: inout HTTPTurn) { turn.submit(.range(query), level) }
+  func begin(_ scope: inout HTTPScope) { scope.submit(.range(query), level) }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     guard case .page(let page) = try Reply(reply) else { throw .unexpectedReply }
     if page.entries.isEmpty, let next = page.next {
       // The scan hit its work limit after finding only deleted keys. Resume where it stopped.
       query.range = KeyRange(from: next, to: query.range.end)
       query.revision = page.revision
-      return turn.submit(.range(query), .serializable)
+      return scope.submit(.range(query), .serializable)
     }
     let last = page.next == nil ? nil : page.entries.last?.key
-    turn.respond(
+    scope.respond(
       HTTPResponse(
         fields: ("revision", .number(page.revision.rawValue)),
         ("keys", .array(page.entries.map { $0.describe(withValue: includesValues) })),
@@ -112,19 +112,19 @@ struct KeyGroups: HTTPExchange {
     keys.count + groups.count < limit && responseByteCount < Self.responseByteLimit
   }
 
-  func begin(_ turn: inout HTTPTurn) { requestPage(&turn, level) }
+  func begin(_ scope: inout HTTPScope) { requestPage(&scope, level) }
 
-  private func requestPage(_ turn: inout HTTPTurn, _ level: ReadLevel = .serializable) {
+  private func requestPage(_ scope: inout HTTPScope, _ level: ReadLevel = .serializable) {
     var query = RangeQuery(KeyRange(from: start, to: end))
     query.limit = UInt32(limit)
     query.byteLimit = Self.pageByteLimit
-    turn.submit(.range(query), level, step: Self.rangeStep)
+    scope.submit(.range(query), level, step: Self.rangeStep)
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     guard case .page(let page) = try Reply(reply) else { throw .unexpectedReply }
     if step == Self.countStep {
@@ -133,32 +133,32 @@ struct KeyGroups: HTTPExchange {
         end.map({ nextStart.lexicographicallyPrecedes($0) }) ?? true
       else {
         cursor = nil
-        return respond(&turn)
+        return respond(&scope)
       }
       start = nextStart
       cursor = groups.last?.prefix
-      guard hasRoom else { return respond(&turn) }
-      return requestPage(&turn)
+      guard hasRoom else { return respond(&scope) }
+      return requestPage(&scope)
     }
     revision = max(revision, page.revision)
     for entry in page.entries {
-      guard hasRoom else { return respond(&turn) }
+      guard hasRoom else { return respond(&scope) }
       responseByteCount += entry.key.count + 128
       if let group = group(of: entry.key) {
         groups.append((group, 0))
         var query = RangeQuery(KeyRange(prefix: group))
         query.countOnly = true
-        return turn.submit(.range(query), .serializable, step: Self.countStep)
+        return scope.submit(.range(query), .serializable, step: Self.countStep)
       }
       keys.append(entry.describe(withValue: false))
       cursor = entry.key
     }
     guard let nextStart = page.next else {
       cursor = nil
-      return respond(&turn)
+      return respond(&scope)
     }
     start = nextStart
-    requestPage(&turn)
+    requestPage(&scope)
   }
 
   /// Returns the key up to and including the first delimiter after the prefix, or `nil` if there is
@@ -174,11 +174,11 @@ struct KeyGroups: HTTPExchange {
     return nil
   }
 
-  private func respond(_ turn: inout HTTPTurn) {
+  private func respond(_ scope: inout HTTPScope) {
     let prefixes = groups.map { group in
       JSON.members(("prefix", JSON(bytes: group.prefix)), ("keyCount", .number(group.count)))
     }
-    turn.respond(
+    scope.respond(
       HTTPResponse(
         fields: ("revision", .number(revision.rawValue)),
         ("prefixes", .array(prefixes)),

@@ -41,25 +41,25 @@ struct KeySearch: HTTPExchange {
     level = try call.target.takeReadLevel()
   }
 
-  func begin(_ turn: inout HTTPTurn) { turn.submit(.range(query), level) }
+  func begin(_ scope: inout HTTPScope) { scope.submit(.range(query), level) }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     // Each page counts toward the user's rate limit. Failing here would lose the progress.
     if pageCount > 0, case .failure(let failure)? = try? Reply(decodingAll: reply),
       failure.code == .rateLimited
     {
-      return respond(next: query.range.start, &turn)
+      return respond(next: query.range.start, &scope)
     }
     guard case .page(let page) = try Reply(reply) else { throw .unexpectedReply }
     revision = page.revision
     pageCount += 1
     for entry in page.entries {
       guard matches.count < limit, responseByteCount < Self.responseByteLimit else {
-        return respond(next: entry.key, &turn)
+        return respond(next: entry.key, &scope)
       }
       scannedCount += 1
       guard !requiresLease || entry.lease != 0, matcher.matches(entry.key) else { continue }
@@ -67,10 +67,10 @@ struct KeySearch: HTTPExchange {
       responseByteCount += entry.key.count + 128
     }
     guard let next = page.next, pageCount < Self.maxPagesPerRequest else {
-      return respond(next: page.next, &turn)
+      return respond(next: page.next, &scope)
     }
     query.range = KeyRange(from: next, to: query.range.end)
-    turn.submit(.range(query), .serializable)
+    scope.submit(.range(query), .serializable)
   }
 
   private static func describe(_ entry: KeyValue) -> JSON {
@@ -83,8 +83,8 @@ struct KeySearch: HTTPExchange {
     )
   }
 
-  private func respond(next: [UInt8]?, _ turn: inout HTTPTurn) {
-    turn.respond(
+  private func respond(next: [UInt8]?, _ scope: inout HTTPScope) {
+    scope.respond(
       HTTPResponse(
         fields: ("revision", .number(revision.rawValue)),
         ("scannedCount", .number(scannedCount)),

@@ -8,8 +8,8 @@ enum LeaseEndpoint {
     guard let ttl = try call.target.takeMilliseconds("ttl") else {
       throw HTTPError(.badRequest, "missing required parameter 'ttl'", hint: "add ?ttl=30s")
     }
-    return UnaryExchange { (turn) throws(HTTPError) in
-      turn.submit(.grantLease(ttl: ttl), as: try turn.identity())
+    return UnaryExchange { (scope) throws(HTTPError) in
+      scope.submit(.grantLease(ttl: ttl), as: try scope.identity())
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .leaseGranted(let id, let ttl) = reply else { throw .unexpectedReply }
       return HTTPResponse(
@@ -35,8 +35,8 @@ enum LeaseEndpoint {
   }
 
   private static func renew(_ id: UInt64) -> any HTTPExchange {
-    UnaryExchange { (turn) throws(HTTPError) in
-      turn.submit(.renewLeases([id]), as: try turn.identity())
+    UnaryExchange { (scope) throws(HTTPError) in
+      scope.submit(.renewLeases([id]), as: try scope.identity())
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .renewed(let results) = reply else { throw .unexpectedReply }
       guard results == [true] else { throw HTTPError(Failure(.leaseNotFound)) }
@@ -45,8 +45,8 @@ enum LeaseEndpoint {
   }
 
   private static func revoke(_ id: UInt64) -> any HTTPExchange {
-    UnaryExchange { (turn) throws(HTTPError) in
-      turn.submit(.revokeLease(id), as: try turn.identity())
+    UnaryExchange { (scope) throws(HTTPError) in
+      scope.submit(.revokeLease(id), as: try scope.identity())
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .deleted = reply else { throw .unexpectedReply }
       return HTTPResponse(fields: ("lease", .string("\(id)")), ("revoked", .bool(true)))
@@ -62,8 +62,8 @@ enum LeaseEndpoint {
   ) throws(HTTPError) -> any HTTPExchange {
     let limit = UInt32(clamping: try call.target.takeNumber("limit") ?? 100)
     let level = try call.target.takeReadLevel()
-    return UnaryExchange { turn in
-      turn.submit(.lease(id, limit: limit), level)
+    return UnaryExchange { scope in
+      scope.submit(.lease(id, limit: limit), level)
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .inspection(.lease(let lease, let keys)) = reply else { throw .unexpectedReply }
       return HTTPResponse(json: JSONReport.describe(lease, keys))

@@ -11,8 +11,8 @@ enum LeaseList {
     let limit = min(try KeyList.limit(&call), 250)
     let query = makeQuery(try call.target.takeNumber("after") ?? 0, limit)
     let level = try call.target.takeReadLevel()
-    return UnaryExchange { turn in
-      turn.submit(query, level)
+    return UnaryExchange { scope in
+      scope.submit(query, level)
     } makeResponse: { (reply) throws(HTTPError) in
       func page(_ name: String, _ items: [JSON], _ lastID: String?) -> HTTPResponse {
         let next = items.count == Int(limit) ? lastID.map(JSON.string) : nil

@@ -106,26 +106,26 @@ struct LockAcquireExchange: HTTPExchange {
     }
   }
 
-  mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
-    if isPoll { pollDeadline = turn.context.now.advanced(by: pollTimeout) }
-    try openSession(step: .open, &turn)
+  mutating func begin(_ scope: inout HTTPScope) throws(HTTPError) {
+    if isPoll { pollDeadline = scope.context.now.advanced(by: pollTimeout) }
+    try openSession(step: .open, &scope)
   }
 
   /// Opens the session, or extends the key's retention if an earlier attempt opened it.
-  private mutating func openSession(step: Step, _ turn: inout HTTPTurn) throws(HTTPError) {
-    let identity = try turn.identity(extraWindow: Int64(waitMilliseconds))
-    turn.submit(
+  private mutating func openSession(step: Step, _ scope: inout HTTPScope) throws(HTTPError) {
+    let identity = try scope.identity(extraWindow: Int64(waitMilliseconds))
+    scope.submit(
       .openSession(OpenSession(ttl: ttl, label: label)),
       as: identity,
       step: step.rawValue
     )
-    keyRefreshDeadline = turn.context.now.advanced(by: Self.keyRefreshInterval)
+    keyRefreshDeadline = scope.context.now.advanced(by: Self.keyRefreshInterval)
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     guard let decoded = try? Reply(decodingAll: reply) else { throw .unexpectedReply }
     switch (Step(rawValue: step), state) {
@@ -134,21 +134,21 @@ struct LockAcquireExchange: HTTPExchange {
       guard case .sessionOpened(let opened) = try Reply(reply), opened.ttl == ttl else {
         throw .unexpectedReply
       }
-      try turn.validateFirstAttempt(at: opened.time)
-      guard !isCancellation else { return close(opened.session, &turn) }
+      try scope.validateFirstAttempt(at: opened.time)
+      guard !isCancellation else { return close(opened.session, &scope) }
       session = opened.session
       let timeout =
-        Duration.milliseconds(waitMilliseconds) + turn.configuration.retryTimeout + .seconds(5)
-      deadline = turn.context.now.advanced(by: timeout)
-      acquire(in: opened.session, &turn)
+        Duration.milliseconds(waitMilliseconds) + scope.configuration.retryTimeout + .seconds(5)
+      deadline = scope.context.now.advanced(by: timeout)
+      acquire(in: opened.session, &scope)
     case (.close, _) where isCancellation:
       guard case .failure(let failure) = decoded, failure.code != .sessionExpired else {
         throw requestEnded
       }
       throw HTTPError(failure)
-    case (.acquire, .acquiring): try handleOutcome(decoded, &turn)
+    case (.acquire, .acquiring): try handleOutcome(decoded, &scope)
     case (.renew, .renewing(let token)):
-      guard case .failure(let failure) = decoded else { return respond(token: token, &turn) }
+      guard case .failure(let failure) = decoded else { return respond(token: token, &scope) }
       var error = HTTPError(failure)
       error.isOutcomeUnknown = failure.code != .lockNotHeld
       throw failure.code == .lockNotHeld ? requestEnded : error
@@ -169,17 +169,17 @@ struct LockAcquireExchange: HTTPExchange {
   mutating func handle(
     event: borrowing Span<UInt8>,
     forSession session: UInt64,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     guard session == self.session?.rawValue, case .acquiring = state,
       case .lockResolved(Self.sequence, let reply)? = try? Event(decodingAll: event)
     else { return }
-    try handleOutcome(reply, &turn)
+    try handleOutcome(reply, &scope)
   }
 
-  mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
+  mutating func handleTimer(_ scope: inout HTTPScope) throws(HTTPError) {
     if case .listingHolders(_, let errorIfFree) = state { throw errorIfFree }
-    guard let session, case .acquiring = state, turn.context.now < deadline else {
+    guard let session, case .acquiring = state, scope.context.now < deadline else {
       throw HTTPError(
         sharing: .timedOut,
         "request timed out; the lock may still be acquired",
@@ -187,76 +187,76 @@ struct LockAcquireExchange: HTTPExchange {
       )
     }
     // If commits are slow, a poll ends at its first timer, so the renewal has to come first.
-    turn.submit(.keepAlive, as: .backgroundRenewal(in: session), step: Step.keepAlive.rawValue)
-    guard turn.context.now < pollDeadline else {
+    scope.submit(.keepAlive, as: .backgroundRenewal(in: session), step: Step.keepAlive.rawValue)
+    guard scope.context.now < pollDeadline else {
       throw HTTPError(
         .stillWaiting,
         "the lock is still busy",
         hint: "repeat the request to keep its place"
       )
     }
-    if hasIdempotencyKey, turn.context.now >= keyRefreshDeadline {
+    if hasIdempotencyKey, scope.context.now >= keyRefreshDeadline {
       // This fails only for a UUIDv7 that is too old for any retry, which needs no retention.
-      try? openSession(step: .refreshKey, &turn)
+      try? openSession(step: .refreshKey, &scope)
     }
-    acquire(in: session, &turn)
+    acquire(in: session, &scope)
     // The reply schedules the next renewal. Resending sooner would multiply the server's retries.
-    let timeout = turn.configuration.retryTimeout * 2
-    turn.timerDeadline = min(deadline, turn.context.now.advanced(by: timeout))
+    let timeout = scope.configuration.retryTimeout * 2
+    scope.timerDeadline = min(deadline, scope.context.now.advanced(by: timeout))
   }
 
   /// Leaves the queue, or releases a grant whose fencing token the client never received.
   ///
   /// With a key, an attempt on another connection may share the session, so it is left to expire.
-  func cancel(_ turn: inout HTTPTurn) {
+  func cancel(_ scope: inout HTTPScope) {
     if case .listingHolders = state { return }
-    if let session, !hasIdempotencyKey { close(session, &turn) }
+    if let session, !hasIdempotencyKey { close(session, &scope) }
   }
 
-  private func close(_ session: SessionID, _ turn: inout HTTPTurn) {
+  private func close(_ session: SessionID, _ scope: inout HTTPScope) {
     let next = SequenceNumber(Self.sequence.rawValue + 1)
     let identity = RequestIdentity.session(session, next, firstIncomplete: next)
-    turn.submit(.closeSession, as: identity, step: Step.close.rawValue)
+    scope.submit(.closeSession, as: identity, step: Step.close.rawValue)
   }
 
-  private func acquire(in session: SessionID, _ turn: inout HTTPTurn) {
+  private func acquire(in session: SessionID, _ scope: inout HTTPScope) {
     let target = Acquire.Target(name, mode)
     var request = Acquire([target], wait: waitMilliseconds)
     request.hasDedicatedSession = true
     let identity = RequestIdentity.session(session, Self.sequence, firstIncomplete: Self.sequence)
-    turn.submit(.acquire(request), as: identity, step: Step.acquire.rawValue)
+    scope.submit(.acquire(request), as: identity, step: Step.acquire.rawValue)
   }
 
   /// Handles the result of the acquire request, which arrives as either a reply or an event.
-  private mutating func handleOutcome(_ reply: Reply, _ turn: inout HTTPTurn) throws(HTTPError) {
+  private mutating func handleOutcome(_ reply: Reply, _ scope: inout HTTPScope) throws(HTTPError) {
     switch reply {
     case .lock(.granted(let token)):
-      guard hasIdempotencyKey || didWait else { return respond(token: token, &turn) }
+      guard hasIdempotencyKey || didWait else { return respond(token: token, &scope) }
       state = .renewing(token: token)
-      turn.submit(
+      scope.submit(
         .renewGrant(Fence(lock: name, token: token)),
         as: .node,
         step: Step.renew.rawValue
       )
-      turn.timerDeadline = turn.context.now.advanced(by: turn.configuration.retryTimeout * 2)
+      scope.timerDeadline = scope.context.now.advanced(by: scope.configuration.retryTimeout * 2)
     case .lock(.waiting):
       // A retry may arrive just before its session expires, so renew that session immediately.
       let delay = hasIdempotencyKey && !didWait ? .zero : renewalInterval
-      turn.timerDeadline = turn.context.now.advanced(by: delay)
+      scope.timerDeadline = scope.context.now.advanced(by: delay)
       didWait = true
-    case .failure(let failure): try handleFailure(failure, &turn)
+    case .failure(let failure): try handleFailure(failure, &scope)
     default: throw .unexpectedReply
     }
   }
 
-  private func respond(token: UInt64, _ turn: inout HTTPTurn) {
+  private func respond(token: UInt64, _ scope: inout HTTPScope) {
     let json = JSON.members(
       ("lock", JSON(bytes: name)),
       ("fence", .string("\(token)")),
       ("ttlSeconds", .seconds(ttl * 1_000_000)),
       ("session", session.map { .string("\($0)") })
     )
-    turn.respond(HTTPResponse(json: json))
+    scope.respond(HTTPResponse(json: json))
   }
 
   /// The error for a request whose session or grant no longer exists.
@@ -268,13 +268,15 @@ struct LockAcquireExchange: HTTPExchange {
     )
   }
 
-  private mutating func handleFailure(_ failure: Failure, _ turn: inout HTTPTurn) throws(HTTPError)
-  {
+  private mutating func handleFailure(
+    _ failure: Failure,
+    _ scope: inout HTTPScope
+  ) throws(HTTPError) {
     guard let session, failure.code != .sessionExpired else {
       guard hasIdempotencyKey, !didWait else { throw requestEnded }
       // A failed attempt closes its session. While the lock is held, repeat that attempt's error.
       let repeated = Failure(waitMilliseconds == 0 ? .lockBusy : .lockTimedOut, bytes: name)
-      return listHolders(for: HTTPError(repeated), ifFree: requestEnded, &turn)
+      return listHolders(for: HTTPError(repeated), ifFree: requestEnded, &scope)
     }
     var error = HTTPError(failure)
     guard !error.isOutcomeUnknown else { throw error }
@@ -284,18 +286,18 @@ struct LockAcquireExchange: HTTPExchange {
       // Another attempt may hold or await the lock in the same session.
       if hasIdempotencyKey { throw error }
     }
-    close(session, &turn)
+    close(session, &scope)
     guard failure.code == .lockBusy || failure.code == .lockTimedOut else { throw error }
-    listHolders(for: error, ifFree: error, &turn)
+    listHolders(for: error, ifFree: error, &scope)
   }
 
   private mutating func listHolders(
     for error: HTTPError,
     ifFree errorIfFree: HTTPError,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) {
     state = .listingHolders(error: error, errorIfFree: errorIfFree)
-    turn.submit(.lock(name, limit: 3), .linearizable, step: Step.inspect.rawValue)
-    turn.timerDeadline = turn.context.now.advanced(by: .seconds(1))
+    scope.submit(.lock(name, limit: 3), .linearizable, step: Step.inspect.rawValue)
+    scope.timerDeadline = scope.context.now.advanced(by: .seconds(1))
   }
 }

@@ -71,8 +71,8 @@ enum LockEndpoint {
     _ name: [UInt8]
   ) throws(HTTPError) -> any HTTPExchange {
     let level = try call.target.takeReadLevel()
-    return UnaryExchange { turn in
-      turn.submit(.lock(name, limit: 100), level)
+    return UnaryExchange { scope in
+      scope.submit(.lock(name, limit: 100), level)
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .inspection(.lock(let lock)) = reply else { throw .unexpectedReply }
       return HTTPResponse(json: JSONReport.describe(name, lock))
@@ -85,14 +85,14 @@ private struct GrantExchange: HTTPExchange {
   let command: Command
   let response: HTTPResponse
 
-  func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
-    turn.submit(command, as: try turn.identity())
+  func begin(_ scope: inout HTTPScope) throws(HTTPError) {
+    scope.submit(command, as: try scope.identity())
   }
 
   func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     let failure = try? Failure(decodingAll: reply)
     let code = failure?.code
@@ -113,7 +113,7 @@ private struct GrantExchange: HTTPExchange {
       )
     }
     guard case .done = try Reply(reply) else { throw .unexpectedReply }
-    turn.respond(response)
+    scope.respond(response)
   }
 }
 
@@ -135,15 +135,15 @@ struct LockList: HTTPExchange {
     level = try call.target.takeReadLevel()
   }
 
-  func begin(_ turn: inout HTTPTurn) {
+  func begin(_ scope: inout HTTPScope) {
     // The query's lower bound is inclusive, so the first result may be the cursor itself.
-    turn.submit(.locks(from: cursor, limit: limit + 1), level)
+    scope.submit(.locks(from: cursor, limit: limit + 1), level)
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     // A JSON value takes several times the native encoding.
     heldByteCount += 256 + 8 * reply.count
@@ -152,7 +152,7 @@ struct LockList: HTTPExchange {
       names = locks.filter { $0.name != cursor }.prefix(Int(limit)).map(\.name)
       details = Array(repeating: nil, count: names.count)
       for (index, name) in names.enumerated() {
-        turn.submit(.lock(name, limit: Self.maxRequestsPerLock), .serializable, step: index + 1)
+        scope.submit(.lock(name, limit: Self.maxRequestsPerLock), .serializable, step: index + 1)
       }
     case .inspection(.lock(let lock)) where names.indices.contains(step - 1):
       details[step - 1] = JSONReport.describe(names[step - 1], lock)
@@ -160,7 +160,7 @@ struct LockList: HTTPExchange {
     }
     guard details.allSatisfy({ $0 != nil }) else { return }
     let next = names.count == Int(limit) ? names.last : nil
-    turn.respond(
+    scope.respond(
       HTTPResponse(
         fields: ("locks", .array(details.compactMap(\.self))),
         ("next", next.map { JSON(bytes: $0) })

@@ -28,82 +28,82 @@ struct TransactionExchange: HTTPExchange {
 
   var hasPendingWork: Bool { reply != nil && !isAwaitingPage }
 
-  func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
-    turn.context.budget.charge(keys: stepCount)
+  func begin(_ scope: inout HTTPScope) throws(HTTPError) {
+    scope.context.budget.charge(keys: stepCount)
     // Only the log can return the original response to a retry.
-    guard transaction.isReadOnly, turn.head.idempotencyKey == nil else {
-      return try submitCommand(&turn)
+    guard transaction.isReadOnly, scope.head.idempotencyKey == nil else {
+      return try submitCommand(&scope)
     }
-    turn.submit(.transaction(transaction), .linearizable, step: Step.query.rawValue)
+    scope.submit(.transaction(transaction), .linearizable, step: Step.query.rawValue)
   }
 
-  private func submitCommand(_ turn: inout HTTPTurn) throws(HTTPError) {
+  private func submitCommand(_ scope: inout HTTPScope) throws(HTTPError) {
     let command = Command.operation(.transaction(transaction))
-    turn.submit(command, as: try turn.identity(), step: Step.command.rawValue)
+    scope.submit(command, as: try scope.identity(), step: Step.command.rawValue)
   }
 
   mutating func handleReply(
     _ bytes: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     guard step != Step.page.rawValue else {
       // The status has been sent, so a truncated response is the only way to report an error.
-      guard case .page(let page)? = try? Reply(decodingAll: bytes) else { return turn.abort() }
-      send(page, &turn)
-      return try resume(&turn)
+      guard case .page(let page)? = try? Reply(decodingAll: bytes) else { return scope.abort() }
+      send(page, &scope)
+      return try resume(&scope)
     }
     if step == Step.query.rawValue, (try? Failure(decodingAll: bytes))?.code == .tooManyOperations {
-      return try submitCommand(&turn)
+      return try submitCommand(&scope)
     }
     let decoded = try Reply(bytes)
     guard case .transaction(let result) = decoded else { throw .unexpectedReply }
     guard decoded.hasDeferredResults else {
-      return turn.respond(HTTPResponse(json: TransactionEndpoint.json(result)))
+      return scope.respond(HTTPResponse(json: TransactionEndpoint.json(result)))
     }
     // Small entries take several times their encoding.
     reply = result
     heldByteCount = 3 * bytes.count
-    turn.timerDeadline = .distantFuture
-    turn.beginJSONStream()
-    send(#"{"succeeded":\#(result.succeeded),"revision":\#(result.revision),"results":["#, &turn)
-    try resume(&turn)
+    scope.timerDeadline = .distantFuture
+    scope.beginJSONStream()
+    send(#"{"succeeded":\#(result.succeeded),"revision":\#(result.revision),"results":["#, &scope)
+    try resume(&scope)
   }
 
-  mutating func resume(_ turn: inout HTTPTurn) throws(HTTPError) {
-    while let reply, !isAwaitingPage, turn.canProduce {
-      turn.context.budget.charge(requests: 1)
+  mutating func resume(_ scope: inout HTTPScope) throws(HTTPError) {
+    while let reply, !isAwaitingPage, scope.canProduce {
+      scope.context.budget.charge(requests: 1)
       if var query = reader?.nextQuery {
         query.byteLimit = Self.pageByteLimit
         // A follower can receive the reply before it has applied the transaction.
         let level: ReadLevel =
-          turn.context.node.revision < reply.revision ? .linearizable : .serializable
-        turn.submit(.range(query), level, step: Step.page.rawValue)
+          scope.context.node.revision < reply.revision ? .linearizable : .serializable
+        scope.submit(.range(query), level, step: Step.page.rawValue)
         isAwaitingPage = true
       } else if nextResult < reply.results.count {
-        beginNextResult(of: reply, &turn)
+        beginNextResult(of: reply, &scope)
       } else {
         self.reply = nil
-        turn.send(encodedJSON: Array("]}\n".utf8))
-        turn.endJSONStream()
+        scope.send(encodedJSON: Array("]}\n".utf8))
+        scope.endJSONStream()
       }
     }
   }
 
-  private mutating func beginNextResult(of reply: TransactionReply, _ turn: inout HTTPTurn) {
+  private mutating func beginNextResult(of reply: TransactionReply, _ scope: inout HTTPScope) {
     let index = nextResult
     let separator = nextResult == 0 ? "" : ","
     nextResult += 1
     guard case .deferred(let deferred) = reply.results[index] else {
       let json = TransactionEndpoint.json(reply.results[index])
-      turn.context.budget.charge(jsonBytes: reply.results[index].encoded().count)
-      return turn.send(json: HTTPBody(prefix: separator, json, suffix: ""))
+      scope.context.budget.charge(jsonBytes: reply.results[index].encoded().count)
+      return scope.send(json: HTTPBody(prefix: separator, json, suffix: ""))
     }
     let operation = (reply.succeeded ? transaction.then : transaction.otherwise)[index]
-    turn.context.budget.charge(keys: reply.superseded.count)
+    scope.context.budget.charge(keys: reply.superseded.count)
     reader = DeferredReader(operation, deferred, superseded: reply.superseded)
     hasListedEntry = false
-    send(separator + (isListing ? #"{"keys":["# : "{"), &turn)
+    send(separator + (isListing ? #"{"keys":["# : "{"), &scope)
   }
 
   /// Whether the current result is a list instead of a single entry.
@@ -111,18 +111,18 @@ struct TransactionExchange: HTTPExchange {
     if case .page? = reply?.results[nextResult - 1].summary { true } else { false }
   }
 
-  private mutating func send(_ page: Page, _ turn: inout HTTPTurn) {
+  private mutating func send(_ page: Page, _ scope: inout HTTPScope) {
     isAwaitingPage = false
     for entry in reader?.advance(past: page) ?? [] {
-      turn.context.budget.charge(requests: 2)
+      scope.context.budget.charge(requests: 2)
       let prefix = !isListing ? #""entry":"# : hasListedEntry ? "," : ""
-      turn.send(json: HTTPBody(prefix: prefix, entry.json, suffix: ""))
+      scope.send(json: HTTPBody(prefix: prefix, entry.json, suffix: ""))
       hasListedEntry = true
     }
-    if reader?.nextQuery == nil { send(isListing ? "]}" : "}", &turn) }
+    if reader?.nextQuery == nil { send(isListing ? "]}" : "}", &scope) }
   }
 
-  private func send(_ text: String, _ turn: inout HTTPTurn) {
-    turn.send(json: HTTPBody(Array(text.utf8)))
+  private func send(_ text: String, _ scope: inout HTTPScope) {
+    scope.send(json: HTTPBody(Array(text.utf8)))
   }
 }

@@ -12,21 +12,21 @@ struct WhoAmIExchange: HTTPExchange {
     level = try call.target.takeReadLevel()
   }
 
-  func begin(_ turn: inout HTTPTurn) { turn.submit(.currentRoles, level) }
+  func begin(_ scope: inout HTTPScope) { scope.submit(.currentRoles, level) }
 
   func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     guard case .inspection(.users(let isAuthEnabled, let roles)) = try Reply(reply) else {
       throw .unexpectedReply
     }
-    let node = turn.context.node
+    let node = scope.context.node
     let members = node.members.map { member in
       JSON.members(("id", .number(member.id.rawValue)), ("address", .string(member.address)))
     }
-    turn.respond(
+    scope.respond(
       HTTPResponse(
         fields: ("authEnabled", .bool(isAuthEnabled)),
         ("user", roles.first.map { JSON(bytes: $0.name) }),
@@ -48,8 +48,8 @@ enum UserList {
     let after = try call.target.takeKey("after", limit: CommandLimits.labelByteCount) ?? []
     let limit = min(try KeyList.limit(&call), 250)
     let level = try call.target.takeReadLevel()
-    return UnaryExchange { turn in
-      turn.submit(.users(after: after, limit: limit), level)
+    return UnaryExchange { scope in
+      scope.submit(.users(after: after, limit: limit), level)
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .inspection(.users(let isAuthEnabled, let users)) = reply else {
         throw .unexpectedReply

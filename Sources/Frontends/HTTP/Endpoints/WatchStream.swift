@@ -58,12 +58,12 @@ struct WatchStream: HTTPExchange {
     }
   }
 
-  func begin(_ turn: inout HTTPTurn) { turn.submit(request) }
+  func begin(_ scope: inout HTTPScope) { scope.submit(request) }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     // A browser never reconnects after an error status, so a resumed watch waits for a leader.
     if request.start != .zero, case .failure(let failure)? = try? Reply(decodingAll: reply),
@@ -71,54 +71,54 @@ struct WatchStream: HTTPExchange {
     {
       // The pause lets the server close the connection if the client has left.
       isWaitingForLeader = true
-      turn.timerDeadline = turn.context.now.advanced(by: .milliseconds(100))
+      scope.timerDeadline = scope.context.now.advanced(by: .milliseconds(100))
       return
     }
     guard case .watching(let startRevision) = try Reply(reply) else { throw .unexpectedReply }
-    prepareStream(&turn)
+    prepareStream(&scope)
     // Send an initial ID so that a client can resume even if it disconnects before the first
     // change.
     let lastRevision = startRevision.rawValue - min(startRevision.rawValue, 1)
-    turn.send(HTTPBody(Array("id: \(lastRevision)\n\n".utf8)))
+    scope.send(HTTPBody(Array("id: \(lastRevision)\n\n".utf8)))
   }
 
-  mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
+  mutating func handleTimer(_ scope: inout HTTPScope) throws(HTTPError) {
     guard isWaitingForLeader else { throw .responseTimedOut }
     isWaitingForLeader = false
-    let timeout = turn.configuration.retryTimeout + .seconds(5)
-    turn.timerDeadline = turn.context.now.advanced(by: timeout)
-    begin(&turn)
+    let timeout = scope.configuration.retryTimeout + .seconds(5)
+    scope.timerDeadline = scope.context.now.advanced(by: timeout)
+    begin(&scope)
   }
 
   mutating func handle(
     event: borrowing Span<UInt8>,
     forSession session: UInt64,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     guard session == 0 else { return }
-    prepareStream(&turn)
+    prepareStream(&scope)
     queuedEvents.append(event.copied())
     eventByteCount += event.count
-    try resume(&turn)
+    try resume(&scope)
   }
 
-  mutating func resume(_ turn: inout HTTPTurn) throws(HTTPError) {
-    while turn.canProduce, turn.responseState == .streaming {
+  mutating func resume(_ scope: inout HTTPScope) throws(HTTPError) {
+    while scope.canProduce, scope.responseState == .streaming {
       guard let (event, byteCount, index) = current else {
         guard let bytes = queuedEvents.popFirst() else { return }
         guard case .watch(let event)? = try? Event(decodingAll: bytes) else {
           throw .unexpectedReply
         }
-        turn.context.budget.charge(keys: event.changes.count)
+        scope.context.budget.charge(keys: event.changes.count)
         current = (event, bytes.count, 0)
         continue
       }
       if index < event.changes.count {
-        Self.send(changeAt: index, of: event, &turn)
+        Self.send(changeAt: index, of: event, &scope)
         current?.index += 1
       } else {
-        Self.finish(event, &turn)
-        turn.outbox.markEvent(byteCount)
+        Self.finish(event, &scope)
+        scope.outbox.markEvent(byteCount)
         eventByteCount -= byteCount
         current = nil
       }
@@ -126,17 +126,17 @@ struct WatchStream: HTTPExchange {
   }
 
   /// Starts the stream on the watch's reply or first event, and reports a change in the node's lag.
-  private mutating func prepareStream(_ turn: inout HTTPTurn) {
-    if turn.responseState == .waiting {
-      turn.beginEventStream()
-      turn.timerDeadline = .distantFuture
+  private mutating func prepareStream(_ scope: inout HTTPScope) {
+    if scope.responseState == .waiting {
+      scope.beginEventStream()
+      scope.timerDeadline = .distantFuture
     }
-    guard turn.isNodeStale != isStale, turn.responseState == .streaming else { return }
+    guard scope.isNodeStale != isStale, scope.responseState == .streaming else { return }
     isStale.toggle()
-    turn.send(HTTPBody(Array((isStale ? ": stale\n\n" : ": current\n\n").utf8)))
+    scope.send(HTTPBody(Array((isStale ? ": stale\n\n" : ": current\n\n").utf8)))
   }
 
-  private static func send(changeAt index: Int, of event: WatchEvent, _ turn: inout HTTPTurn) {
+  private static func send(changeAt index: Int, of event: WatchEvent, _ scope: inout HTTPScope) {
     let change = event.changes[index]
     let revision = change.entry.modified
     let isLastOfRevision =
@@ -144,24 +144,24 @@ struct WatchStream: HTTPExchange {
       ? event.changes[index + 1].entry.modified != revision
       : !event.hasMore || revision < event.revision
     let suffix = isLastOfRevision ? "\nid: \(revision)\n\n" : "\n\n"
-    turn.send(HTTPBody(prefix: "data: ", json(change), suffix: suffix))
-    turn.context.budget.charge(requests: 2)
-    turn.context.budget.charge(
+    scope.send(HTTPBody(prefix: "data: ", json(change), suffix: suffix))
+    scope.context.budget.charge(requests: 2)
+    scope.context.budget.charge(
       jsonBytes: change.entry.key.count + change.entry.value.count
         + (change.previous?.value.count ?? 0)
     )
   }
 
   /// Sends the message that follows an event's changes.
-  private static func finish(_ event: WatchEvent, _ turn: inout HTTPTurn) {
+  private static func finish(_ event: WatchEvent, _ scope: inout HTTPScope) {
     if let oldest = event.compactedBelow {
       let failure =
         oldest == .zero ? Failure(.permissionDenied) : Failure(.compacted, detail: oldest.rawValue)
-      turn.send(HTTPBody(prefix: "event: end\ndata: ", HTTPError(failure).json, suffix: "\n\n"))
-      turn.endEventStream()
+      scope.send(HTTPBody(prefix: "event: end\ndata: ", HTTPError(failure).json, suffix: "\n\n"))
+      scope.endEventStream()
     } else if !event.hasMore {
       // A message without data updates the browser's last event ID but doesn't dispatch an event.
-      turn.send(HTTPBody(Array("id: \(event.revision)\n\n".utf8)))
+      scope.send(HTTPBody(Array("id: \(event.revision)\n\n".utf8)))
     }
   }
 

@@ -94,20 +94,20 @@ struct HealthCheck: HTTPExchange {
     return probe != .liveness && checks.contains(.serializableRead) ? .serializable : nil
   }
 
-  mutating func begin(_ turn: inout HTTPTurn) {
-    requestedAt = turn.context.now
+  mutating func begin(_ scope: inout HTTPScope) {
+    requestedAt = scope.context.now
     // Probes don't send a token. Bypassing authentication is safe because they expose only health.
-    turn.output.credential = .owner
-    turn.submit(.status)
+    scope.output.credential = .owner
+    scope.submit(.status)
     guard let readLevel else { return }
-    turn.submit(Query.status, readLevel, step: 1, retryTimeout: .zero)
-    turn.timerDeadline = requestedAt.advanced(by: Self.readTimeout)
+    scope.submit(Query.status, readLevel, step: 1, retryTimeout: .zero)
+    scope.timerDeadline = requestedAt.advanced(by: Self.readTimeout)
   }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     if step == 0 {
       guard let status = try? NodeStatus(decodingAll: reply) else { throw .unexpectedReply }
@@ -115,22 +115,22 @@ struct HealthCheck: HTTPExchange {
     } else {
       do throws(HTTPError) {
         _ = try Reply(reply)
-        let elapsed = HumanFormat.time(turn.context.now.nanoseconds(since: requestedAt))
+        let elapsed = HumanFormat.time(scope.context.now.nanoseconds(since: requestedAt))
         readResult = CheckResult(name: "read", reason: "completed in \(elapsed)")
       } catch {
         readResult = CheckResult(name: "read", reason: error.message, hasFailed: true)
       }
     }
     guard let status, readLevel == nil || readResult != nil else { return }
-    respond(status, &turn)
+    respond(status, &scope)
   }
 
-  mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
+  mutating func handleTimer(_ scope: inout HTTPScope) throws(HTTPError) {
     let limit = HumanFormat.time(Self.readTimeout.wholeNanoseconds)
     readResult =
       readResult ?? CheckResult(name: "read", reason: "timed out after \(limit)", hasFailed: true)
     guard let status else { throw HTTPError(sharing: .busy, "timed out waiting for node status") }
-    respond(status, &turn)
+    respond(status, &scope)
   }
 
   private func results(of check: NamedCheck, _ status: NodeStatus) -> [CheckResult] {
@@ -163,7 +163,7 @@ struct HealthCheck: HTTPExchange {
     return failures.isEmpty ? nil : failures.joined(separator: "; ")
   }
 
-  private func respond(_ status: NodeStatus, _ turn: inout HTTPTurn) {
+  private func respond(_ status: NodeStatus, _ scope: inout HTTPScope) {
     let allResults = checks.flatMap { results(of: $0, status) }
     let alarm = status.alarms.first { alarmKinds.contains($0.kind) }
     let reason = alarm.map { "ALARM \($0.kind.name)" } ?? Self.failureReason(of: allResults)
@@ -173,17 +173,17 @@ struct HealthCheck: HTTPExchange {
         ("health", .string(reason == nil ? "true" : "false")),
         ("reason", reason.map { .string($0) })
       )
-      return turn.respond(HTTPResponse(code, json: json))
+      return scope.respond(HTTPResponse(code, json: json))
     }
     guard let isVerbose else {
-      return turn.respond(HTTPResponse(code, text: allResults.map(\.line).joined()))
+      return scope.respond(HTTPResponse(code, text: allResults.map(\.line).joined()))
     }
     var text = ""
     for check in checks where isVerbose || reason != nil {
       let failure = Self.failureReason(of: results(of: check, status))
       text += failure.map { "[-]\(check.rawValue) failed: \($0)\n" } ?? "[+]\(check.rawValue) ok\n"
     }
-    turn.respond(HTTPResponse(code, text: reason == nil ? text + "ok\n" : text))
+    scope.respond(HTTPResponse(code, text: reason == nil ? text + "ok\n" : text))
   }
 
   /// Returns the results of the leader, quorum, and membership checks that apply to the node's

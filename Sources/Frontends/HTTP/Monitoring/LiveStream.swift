@@ -19,38 +19,40 @@ struct LiveStream: HTTPExchange {
   /// The time the pending status request was sent, or `nil` if none is pending.
   private var requestedAt: Instant?
 
-  mutating func begin(_ turn: inout HTTPTurn) { requestStatus(&turn) }
+  mutating func begin(_ scope: inout HTTPScope) { requestStatus(&scope) }
 
-  private mutating func requestStatus(_ turn: inout HTTPTurn) {
-    let now = turn.context.now
+  private mutating func requestStatus(_ scope: inout HTTPScope) {
+    let now = scope.context.now
     // Align to the update interval so that all dashboards share one status reply.
-    let period = turn.configuration.liveUpdateInterval.wholeNanoseconds
-    turn.timerDeadline = Instant(nanoseconds: (now.nanoseconds / period + 1) * period)
+    let period = scope.configuration.liveUpdateInterval.wholeNanoseconds
+    scope.timerDeadline = Instant(nanoseconds: (now.nanoseconds / period + 1) * period)
     if let requestedAt, now < requestedAt.advanced(by: Self.replyTimeout) { return }
-    guard turn.outbox.pendingByteCount < Self.backlogLimit, turn.unsentBody.isEmpty else { return }
+    guard scope.outbox.pendingByteCount < Self.backlogLimit, scope.unsentBody.isEmpty else {
+      return
+    }
     requestedAt = now
-    turn.submit(.clusterStatus)
+    scope.submit(.clusterStatus)
   }
 
-  mutating func handleTimer(_ turn: inout HTTPTurn) { requestStatus(&turn) }
+  mutating func handleTimer(_ scope: inout HTTPScope) { requestStatus(&scope) }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
     requestedAt = nil
-    if turn.responseState == .waiting {
+    if scope.responseState == .waiting {
       _ = try ClusterStatus(statusReply: reply)
-      turn.beginEventStream()
+      scope.beginEventStream()
     }
-    let update = try LiveUpdate(of: reply, in: &turn.context)
+    let update = try LiveUpdate(of: reply, in: &scope.context)
     if !hasSentHistory {
       hasSentHistory = true
       let history = Self.history(of: update.cluster)
-      turn.send(HTTPBody(prefix: "event: history\ndata: ", history, suffix: "\n\n"))
+      scope.send(HTTPBody(prefix: "event: history\ndata: ", history, suffix: "\n\n"))
     }
-    turn.send(HTTPBody(update.encodedEvent))
+    scope.send(HTTPBody(update.encodedEvent))
   }
 
   /// Returns each node's recent samples.

@@ -5,14 +5,14 @@ import RoostWire
 struct StatusExchange: HTTPExchange {
   let describe: @Sendable (ClusterStatus) -> JSON
 
-  func begin(_ turn: inout HTTPTurn) { turn.submit(.clusterStatus) }
+  func begin(_ scope: inout HTTPScope) { scope.submit(.clusterStatus) }
 
   func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
-    turn.respond(HTTPResponse(json: describe(try ClusterStatus(statusReply: reply))))
+    scope.respond(HTTPResponse(json: describe(try ClusterStatus(statusReply: reply))))
   }
 }
 

@@ -16,7 +16,7 @@ package struct HTTPCodec: ConnectionCodec {
   private var head = HTTPHead()
   /// The current request's credential, or `nil` to use the connection's credential.
   private var credential: Credential?
-  private var responseState = HTTPTurn.ResponseState.complete
+  private var responseState = HTTPScope.ResponseState.complete
   /// The number of requests received, which is also the ID of the current exchange.
   private var requestCount: UInt64 = 0
   private var unsentBody = HTTPBodyQueue()
@@ -174,8 +174,8 @@ package struct HTTPCodec: ConnectionCodec {
       }
       return
     }
-    withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
-      try exchange.resume(&turn)
+    withExchange(&context, &outbox, &output) { (exchange, scope) throws(HTTPError) in
+      try exchange.resume(&scope)
     }
   }
 
@@ -262,9 +262,9 @@ package struct HTTPCodec: ConnectionCodec {
     responseState = .waiting
     requestCount += 1
     nextDeadline = context.now.advanced(by: configuration.retryTimeout).advanced(by: .seconds(5))
-    withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
-      turn.retryTimeout = Self.limit(turn.retryTimeout, ofNewRequestIn: turn.context)
-      try exchange.begin(&turn)
+    withExchange(&context, &outbox, &output) { (exchange, scope) throws(HTTPError) in
+      scope.retryTimeout = Self.limit(scope.retryTimeout, ofNewRequestIn: scope.context)
+      try exchange.begin(&scope)
     }
   }
 
@@ -291,8 +291,8 @@ package struct HTTPCodec: ConnectionCodec {
     // Ignore late replies to earlier exchanges.
     guard correlationID >> 16 == requestCount else { return }
     context.budget.charge(jsonBytes: reply.count)
-    withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
-      try exchange.handleReply(reply, to: Int(correlationID & 0xFFFF), &turn)
+    withExchange(&context, &outbox, &output) { (exchange, scope) throws(HTTPError) in
+      try exchange.handleReply(reply, to: Int(correlationID & 0xFFFF), &scope)
     }
   }
 
@@ -303,8 +303,8 @@ package struct HTTPCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
-    withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
-      try exchange.handle(event: event, forSession: session, &turn)
+    withExchange(&context, &outbox, &output) { (exchange, scope) throws(HTTPError) in
+      try exchange.handle(event: event, forSession: session, &scope)
     }
   }
 
@@ -314,11 +314,11 @@ package struct HTTPCodec: ConnectionCodec {
   ) {
     guard exchange != nil else { return }
     var outbox = Outbox()
-    var turn = beginTurn(context, &outbox, &output)
-    exchange?.cancel(&turn)
+    var scope = beginScope(context, &outbox, &output)
+    exchange?.cancel(&scope)
     exchange = nil
-    swap(&turn.output, &output)
-    context = turn.context
+    swap(&scope.output, &output)
+    context = scope.context
   }
 
   package mutating func tick(
@@ -336,8 +336,8 @@ package struct HTTPCodec: ConnectionCodec {
       }
       return
     }
-    withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
-      try exchange.handleTimer(&turn)
+    withExchange(&context, &outbox, &output) { (exchange, scope) throws(HTTPError) in
+      try exchange.handleTimer(&scope)
     }
   }
 
@@ -346,26 +346,26 @@ package struct HTTPCodec: ConnectionCodec {
     _ context: inout CodecContext,
     _ outbox: inout Outbox,
     _ output: inout CodecOutput,
-    _ body: (inout any HTTPExchange, inout HTTPTurn) throws(HTTPError) -> Void
+    _ body: (inout any HTTPExchange, inout HTTPScope) throws(HTTPError) -> Void
   ) {
     guard var current = exchange.take() else { return }
-    var turn = beginTurn(context, &outbox, &output)
+    var scope = beginScope(context, &outbox, &output)
     do throws(HTTPError) {
-      try body(&current, &turn)
+      try body(&current, &scope)
     } catch {
-      fail(error, &turn)
+      fail(error, &scope)
     }
     exchange = current
-    endTurn(&turn, &context, &outbox, &output)
+    endScope(&scope, &context, &outbox, &output)
   }
 
-  /// Creates a turn, moving the output buffers into it to avoid copying them.
-  private mutating func beginTurn(
+  /// Creates a scope, moving the output buffers into it to avoid copying them.
+  private mutating func beginScope(
     _ context: CodecContext,
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
-  ) -> HTTPTurn {
-    var turn = HTTPTurn(
+  ) -> HTTPScope {
+    var scope = HTTPScope(
       context: context,
       configuration: configuration,
       retryTimeout: configuration.retryTimeout,
@@ -373,42 +373,42 @@ package struct HTTPCodec: ConnectionCodec {
       exchangeID: requestCount,
       responseState: responseState
     )
-    turn.timerDeadline = nextDeadline
-    swap(&turn.outbox, &outbox)
-    swap(&turn.output, &output)
-    swap(&turn.unsentBody, &unsentBody)
-    turn.output.credential = credential
-    return turn
+    scope.timerDeadline = nextDeadline
+    swap(&scope.outbox, &outbox)
+    swap(&scope.output, &output)
+    swap(&scope.unsentBody, &unsentBody)
+    scope.output.credential = credential
+    return scope
   }
 
-  private mutating func endTurn(
-    _ turn: inout HTTPTurn,
+  private mutating func endScope(
+    _ scope: inout HTTPScope,
     _ context: inout CodecContext,
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    swap(&turn.outbox, &outbox)
-    swap(&turn.output, &output)
-    swap(&turn.unsentBody, &unsentBody)
-    context = turn.context
+    swap(&scope.outbox, &outbox)
+    swap(&scope.output, &output)
+    swap(&scope.unsentBody, &unsentBody)
+    context = scope.context
     let wasStreaming = responseState == .streaming
-    responseState = turn.responseState
-    nextDeadline = turn.timerDeadline
+    responseState = scope.responseState
+    nextDeadline = scope.timerDeadline
     guard responseState == .complete else { return }
     exchange = nil
     decodedBodyByteCount = 0
     isReceivingRequest = false
     nextDeadline = context.now.advanced(by: configuration.idleTimeout)
-    if wasStreaming || turn.isAborted || !head.isPersistent { closeConnection(&output) }
+    if wasStreaming || scope.isAborted || !head.isPersistent { closeConnection(&output) }
   }
 
-  private func fail(_ error: HTTPError, _ turn: inout HTTPTurn) {
-    switch turn.responseState {
-    case .waiting: turn.respond(HTTPResponse(error))
+  private func fail(_ error: HTTPError, _ scope: inout HTTPScope) {
+    switch scope.responseState {
+    case .waiting: scope.respond(HTTPResponse(error))
     // The 200 status has already been sent, so the only way to signal an error is to end the
     // stream.
-    case .streaming: turn.endEventStream()
-    case .chunking: turn.endJSONStream()
+    case .streaming: scope.endEventStream()
+    case .chunking: scope.endJSONStream()
     case .complete: break
     }
   }

@@ -8,34 +8,34 @@ package import RoostWire
 /// tags each request with a step number so that it can recognize the reply. A thrown error becomes
 /// the response.
 package protocol HTTPExchange: Sendable {
-  mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError)
+  mutating func begin(_ scope: inout HTTPScope) throws(HTTPError)
 
   /// Handles the reply to the request that was submitted with `step`.
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError)
 
   /// Handles a watch or lock event.
   mutating func handle(
     event: borrowing Span<UInt8>,
     forSession session: UInt64,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError)
 
-  /// Handles the expiration of ``HTTPTurn/timerDeadline``.
-  mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError)
+  /// Handles the expiration of ``HTTPScope/timerDeadline``.
+  mutating func handleTimer(_ scope: inout HTTPScope) throws(HTTPError)
 
   /// Whether ``resume(_:)`` would make progress, given budget and outbox space.
   var hasPendingWork: Bool { get }
 
   /// Continues the work that was deferred because of the budget, a full outbox, or a pending
   /// authentication decision.
-  mutating func resume(_ turn: inout HTTPTurn) throws(HTTPError)
+  mutating func resume(_ scope: inout HTTPScope) throws(HTTPError)
 
   /// Cancels outstanding work after the client disconnects.
-  mutating func cancel(_ turn: inout HTTPTurn)
+  mutating func cancel(_ scope: inout HTTPScope)
 
   var heldByteCount: Int { get }
 
@@ -47,18 +47,18 @@ extension HTTPExchange {
   package mutating func handle(
     event: borrowing Span<UInt8>,
     forSession session: UInt64,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {}
 
-  package mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
+  package mutating func handleTimer(_ scope: inout HTTPScope) throws(HTTPError) {
     throw .responseTimedOut
   }
 
   package var hasPendingWork: Bool { false }
 
-  package mutating func resume(_ turn: inout HTTPTurn) throws(HTTPError) {}
+  package mutating func resume(_ scope: inout HTTPScope) throws(HTTPError) {}
 
-  package mutating func cancel(_ turn: inout HTTPTurn) {}
+  package mutating func cancel(_ scope: inout HTTPScope) {}
 
   package var heldByteCount: Int { 0 }
 
@@ -66,7 +66,7 @@ extension HTTPExchange {
 }
 
 /// The context that an exchange uses during a callback to submit requests and write its response.
-package struct HTTPTurn: Sendable {
+package struct HTTPScope: Sendable {
   package enum ResponseState: Equatable, Sendable {
     case waiting
     /// The head has been sent, and the body ends when the connection closes.
@@ -81,7 +81,7 @@ package struct HTTPTurn: Sendable {
   package var outbox = Outbox()
   var unsentBody = HTTPBodyQueue()
   let configuration: HTTPConfiguration
-  /// The time for which the server retries the requests that are submitted in this turn.
+  /// The time for which the server retries the requests that are submitted in this scope.
   var retryTimeout: Duration
   let head: HTTPHead
   /// The exchange's ID within the connection, used to detect late replies to earlier exchanges.
@@ -264,23 +264,24 @@ package struct StaticResponse: HTTPExchange {
 
   package init(response: HTTPResponse) { self.response = response }
 
-  package func begin(_ turn: inout HTTPTurn) { turn.respond(response) }
+  package func begin(_ scope: inout HTTPScope) { scope.respond(response) }
 
-  package func handleReply(_ reply: borrowing Span<UInt8>, to step: Int, _ turn: inout HTTPTurn) {}
+  package func handleReply(_ reply: borrowing Span<UInt8>, to step: Int, _ scope: inout HTTPScope) {
+  }
 }
 
 /// An exchange that submits one request and converts its reply to a response.
 struct UnaryExchange: HTTPExchange {
-  let submitRequest: @Sendable (inout HTTPTurn) throws(HTTPError) -> Void
+  let submitRequest: @Sendable (inout HTTPScope) throws(HTTPError) -> Void
   let makeResponse: @Sendable (Reply) throws(HTTPError) -> HTTPResponse
 
-  func begin(_ turn: inout HTTPTurn) throws(HTTPError) { try submitRequest(&turn) }
+  func begin(_ scope: inout HTTPScope) throws(HTTPError) { try submitRequest(&scope) }
 
   func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
-    _ turn: inout HTTPTurn
+    _ scope: inout HTTPScope
   ) throws(HTTPError) {
-    turn.respond(try makeResponse(try Reply(reply)))
+    scope.respond(try makeResponse(try Reply(reply)))
   }
 }

@@ -3,7 +3,7 @@ import RoostBase
 /// A command's arity, flags, and implementation.
 struct CommandSpec: Sendable {
   typealias Body =
-    @Sendable (RedisCommand, inout RedisTurn) throws(CommandInterruption) -> RedisReply
+    @Sendable (RedisCommand, inout RedisScope) throws(CommandInterruption) -> RedisReply
 
   /// The number of arguments including the command name, where `-n` means at least `n`.
   let arity: Int

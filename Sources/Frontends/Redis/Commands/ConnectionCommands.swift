@@ -29,33 +29,33 @@ enum ConnectionCommands {
 
   @Sendable private static func ping(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     guard command.count <= 2 else { throw .failure(.wrongNumberOfArguments("ping")) }
     let message = command.count == 2 ? command[1] : nil
-    if turn.session.isInSubscriberMode { return .array([.text("pong"), .bulk(message ?? [])]) }
+    if scope.session.isInSubscriberMode { return .array([.text("pong"), .bulk(message ?? [])]) }
     return message.map { .bulk($0) } ?? .status("PONG")
   }
 
   @Sendable private static func echo(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply { .bulk(command[1]) }
 
   @Sendable private static func hello(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let options = try HelloOptions(command)
-    let version = options.version ?? turn.session.version
-    var newCredential = turn.session.credential
-    if let login = options.login { newCredential = try credential(of: login, &turn) }
-    try setName(options.name ?? turn.session.name, &turn)
-    turn.session.version = version
-    turn.session.credential = newCredential
+    let version = options.version ?? scope.session.version
+    var newCredential = scope.session.credential
+    if let login = options.login { newCredential = try credential(of: login, &scope) }
+    try setName(options.name ?? scope.session.name, &scope)
+    scope.session.version = version
+    scope.session.credential = newCredential
     return .map([
       .text("server"), .text("redis"), .text("version"), .text(serverVersion), .text("proto"),
-      .integer(Int64(version)), .text("id"), .integer(turn.session.id), .text("mode"),
+      .integer(Int64(version)), .text("id"), .integer(scope.session.id), .text("mode"),
       .text("standalone"), .text("role"), .text("master"), .text("modules"), .array([]),
     ])
   }
@@ -66,14 +66,14 @@ enum ConnectionCommands {
   /// without a password. Such a login returns `nil` unless the password is a valid token.
   private static func credential(
     of login: Login,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> Credential? {
-    try turn.meter.charge(bytes: login.cost)
+    try scope.meter.charge(bytes: login.cost)
     let name = login.name
     let credential = login.credential
     let isDefaultUser = name == nil || name == Array("default".utf8)
     guard
-      case .user(let isAuthEnabled, let user) = try turn.transaction.result(of: .user(credential))
+      case .user(let isAuthEnabled, let user) = try scope.transaction.result(of: .user(credential))
     else { return nil }
     if let user, isDefaultUser || name == user.name { return credential }
     guard isDefaultUser, user == nil, !isAuthEnabled else { throw .failure(.wrongPassword) }
@@ -88,73 +88,75 @@ enum ConnectionCommands {
 
   @Sendable private static func authenticate(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    turn.session.credential = try credential(of: try Login(authCommand: command), &turn)
+    scope.session.credential = try credential(of: try Login(authCommand: command), &scope)
     return .ok
   }
 
   @Sendable private static func select(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    turn.session.database = try command.database(1)
+    scope.session.database = try command.database(1)
     return .ok
   }
 
   @Sendable private static func quit(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    turn.session.hasQuit = true
+    scope.session.hasQuit = true
     return .ok
   }
 
   @Sendable private static func reset(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    turn.endedWatches += turn.session.subscriptions.channels.keys
-    turn.session = RedisSession(id: turn.session.id, host: turn.session.host)
+    scope.endedWatches += scope.session.subscriptions.channels.keys
+    scope.session = RedisSession(id: scope.session.id, host: scope.session.host)
     return .status("RESET")
   }
 
   // MARK: CLIENT
 
-  private static func setName(_ name: [UInt8], _ turn: inout RedisTurn) throws(CommandInterruption)
-  {
+  private static func setName(
+    _ name: [UInt8],
+    _ scope: inout RedisScope
+  ) throws(CommandInterruption) {
     guard name.count <= 1024, name.allSatisfy({ (33...126).contains($0) }) else {
       throw .failure("ERR Client names cannot contain spaces, newlines or special characters.")
     }
-    turn.session.name = name
+    scope.session.name = name
   }
 
   @Sendable private static func client(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     switch command.keyword(1) {
-    case "ID": return .integer(turn.session.id)
-    case "GETNAME": return turn.session.name.isEmpty ? .null : .bulk(turn.session.name)
+    case "ID": return .integer(scope.session.id)
+    case "GETNAME": return scope.session.name.isEmpty ? .null : .bulk(scope.session.name)
     case "SETNAME":
-      try setName(command[2], &turn)
+      try setName(command[2], &scope)
       return .ok
     case "REPLY":
       switch command.keyword(2) {
-      case "ON": turn.session.replyMode = .on
-      case "OFF": turn.session.replyMode = .off
-      case "SKIP": if turn.session.replyMode != .off { turn.session.replyMode = .skipNext }
+      case "ON": scope.session.replyMode = .on
+      case "OFF": scope.session.replyMode = .off
+      case "SKIP": if scope.session.replyMode != .off { scope.session.replyMode = .skipNext }
       default: throw .failure(.syntax)
       }
       return .ok
     case "INFO", "LIST":
-      let name = String(decoding: turn.session.name, as: UTF8.self)
+      let name = String(decoding: scope.session.name, as: UTF8.self)
       // The server doesn't keep a client's port. Redis also reports an unknown address as "?:0".
-      let host = turn.session.host.map { $0.contains(":") ? "[\($0)]" : $0 } ?? "?"
+      let host = scope.session.host.map { $0.contains(":") ? "[\($0)]" : $0 } ?? "?"
       return .text(
         """
-        id=\(turn.session.id) addr=\(host):0 name=\(name) db=\(turn.session.database) \
-        resp=\(turn.session.version)\n
+        id=\(scope.session.id) addr=\(host):0 name=\(name) db=\(scope.session.database) \
+        resp=\(scope.session.version)\n
         """
       )
     // Accept and ignore SETINFO, NO-EVICT, and NO-TOUCH.

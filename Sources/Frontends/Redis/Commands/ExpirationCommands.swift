@@ -17,13 +17,13 @@ enum ExpirationCommands {
     _ unit: String,
     _ command: RedisCommand,
     _ index: Int,
-    _ turn: RedisTurn
+    _ scope: RedisScope
   ) throws(CommandInterruption) -> RedisEntry.Lifetime? {
     guard ["EX", "PX", "EXAT", "PXAT"].contains(unit) else { throw .failure(.syntax) }
     guard try command.integer(index) > 0 else {
       throw .failure(.invalidExpireTime(command.name))
     }
-    return try lifetime(unit, command, index, turn)
+    return try lifetime(unit, command, index, scope)
   }
 
   /// Parses an expiration argument without requiring it to be positive.
@@ -31,36 +31,36 @@ enum ExpirationCommands {
     _ unit: String,
     _ command: RedisCommand,
     _ index: Int,
-    _ turn: RedisTurn
+    _ scope: RedisScope
   ) throws(CommandInterruption) -> RedisEntry.Lifetime? {
     let value = try command.integer(index)
     let inSeconds = unit.hasPrefix("E")
     let (time, overflow) = value.multipliedReportingOverflow(by: inSeconds ? 1000 : 1)
     guard !overflow else { throw .failure(.invalidExpireTime(command.name)) }
     let isAbsolute = unit.hasSuffix("AT")
-    let (ttl, underflow) = time.subtractingReportingOverflow(isAbsolute ? turn.wallTime : 0)
+    let (ttl, underflow) = time.subtractingReportingOverflow(isAbsolute ? scope.wallTime : 0)
     guard !underflow, ttl > 0 else { return nil }
-    guard ttl <= .max - turn.wallTime else { throw .failure(.invalidExpireTime(command.name)) }
+    guard ttl <= .max - scope.wallTime else { throw .failure(.invalidExpireTime(command.name)) }
     return .expiring(RedisTTL(clamping: UInt64(ttl)))
   }
 
   @Sendable private static func expire(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let conditions = try parseConditions(of: command)
-    try turn.meter.charge(keys: command.count - 2)
-    let lifetime = try lifetime(units[command.name] ?? "EX", command, 2, turn)
-    let key = try turn.key(command[1])
-    guard try turn.transaction.exists(key) else { return .integer(0) }
-    if !conditions.isEmpty, let entry = try turn.transaction.entry(at: key) {
-      let currentTTL = try turn.transaction.remainingTTL(of: entry)
+    try scope.meter.charge(keys: command.count - 2)
+    let lifetime = try lifetime(units[command.name] ?? "EX", command, 2, scope)
+    let key = try scope.key(command[1])
+    guard try scope.transaction.exists(key) else { return .integer(0) }
+    if !conditions.isEmpty, let entry = try scope.transaction.entry(at: key) {
+      let currentTTL = try scope.transaction.remainingTTL(of: entry)
       guard satisfiesConditions(conditions, currentTTL, lifetime) else { return .integer(0) }
     }
     if let lifetime {
-      try turn.transaction.setLifetime(of: key, lifetime)
+      try scope.transaction.setLifetime(of: key, lifetime)
     } else {
-      _ = try turn.transaction.remove([key])
+      _ = try scope.transaction.remove([key])
     }
     return .integer(1)
   }
@@ -106,26 +106,26 @@ enum ExpirationCommands {
 
   @Sendable private static func timeToLive(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    guard let entry = try turn.transaction.entry(at: try turn.key(command[1])) else {
+    guard let entry = try scope.transaction.entry(at: try scope.key(command[1])) else {
       return .integer(-2)
     }
-    guard let ttl = try turn.transaction.remainingTTL(of: entry) else { return .integer(-1) }
+    guard let ttl = try scope.transaction.remainingTTL(of: entry) else { return .integer(-1) }
     let name = command.name
-    let time = Int64(clamping: ttl) + (name.hasSuffix("TIME") ? turn.wallTime : 0)
+    let time = Int64(clamping: ttl) + (name.hasSuffix("TIME") ? scope.wallTime : 0)
     return .integer(name.hasPrefix("P") ? time : (time + 500) / 1000)
   }
 
   @Sendable static func persist(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let key = try turn.key(command[1])
-    guard let entry = try turn.transaction.entry(at: key), entry.lifetime != .unbounded else {
+    let key = try scope.key(command[1])
+    guard let entry = try scope.transaction.entry(at: key), entry.lifetime != .unbounded else {
       return .integer(0)
     }
-    try turn.transaction.setLifetime(of: key, .unbounded)
+    try scope.transaction.setLifetime(of: key, .unbounded)
     return .integer(1)
   }
 }

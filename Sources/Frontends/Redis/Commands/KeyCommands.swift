@@ -15,55 +15,55 @@ enum KeyCommands {
 
   @Sendable private static func delete(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let keys = try turn.keys(command.arguments.dropFirst())
-    if !turn.transaction.canDefer { try turn.transaction.fetch(keys) }
-    return try turn.transaction.remove(keys)
+    let keys = try scope.keys(command.arguments.dropFirst())
+    if !scope.transaction.canDefer { try scope.transaction.fetch(keys) }
+    return try scope.transaction.remove(keys)
   }
 
   @Sendable private static func exists(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let keys = try turn.keys(command.arguments.dropFirst())
-    try turn.transaction.fetch(keys)
+    let keys = try scope.keys(command.arguments.dropFirst())
+    try scope.transaction.fetch(keys)
     var count: Int64 = 0
-    for key in keys where try turn.transaction.exists(key) { count += 1 }
+    for key in keys where try scope.transaction.exists(key) { count += 1 }
     return .integer(count)
   }
 
   @Sendable private static func type(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    .status(try turn.value(at: try turn.key(command[1]))?.typeName ?? "none")
+    .status(try scope.value(at: try scope.key(command[1]))?.typeName ?? "none")
   }
 
   @Sendable private static func rename(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let source = try turn.key(command[1])
-    let destination = try turn.key(command[2])
-    try turn.transaction.fetch([source, destination])
-    guard let entry = try turn.transaction.entry(at: source) else {
+    let source = try scope.key(command[1])
+    let destination = try scope.key(command[2])
+    try scope.transaction.fetch([source, destination])
+    guard let entry = try scope.transaction.entry(at: source) else {
       throw .failure("ERR no such key")
     }
     let requiresAbsent = command.name == "RENAMENX"
-    if requiresAbsent, try turn.transaction.exists(destination) { return .integer(0) }
+    if requiresAbsent, try scope.transaction.exists(destination) { return .integer(0) }
     if source != destination {
-      try put(entry, at: destination, &turn)
-      _ = try turn.transaction.remove([source])
+      try put(entry, at: destination, &scope)
+      _ = try scope.transaction.remove([source])
     }
     return requiresAbsent ? .integer(1) : .ok
   }
 
   @Sendable private static func copy(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    var database = turn.session.database
+    var database = scope.session.database
     var replaces = false
     var indices = try command.optionIndices(from: 3)
     while let index = indices.popFirst() {
@@ -74,15 +74,15 @@ enum KeyCommands {
       default: throw .failure(.syntax)
       }
     }
-    let source = try turn.key(command[1])
-    let destination = try turn.key(command[2], inDatabase: database)
+    let source = try scope.key(command[1])
+    let destination = try scope.key(command[2], inDatabase: database)
     guard source != destination else {
       throw .failure("ERR source and destination objects are the same")
     }
-    try turn.transaction.fetch([source, destination])
-    guard let entry = try turn.transaction.entry(at: source) else { return .integer(0) }
-    if !replaces, try turn.transaction.exists(destination) { return .integer(0) }
-    try put(entry, at: destination, &turn)
+    try scope.transaction.fetch([source, destination])
+    guard let entry = try scope.transaction.entry(at: source) else { return .integer(0) }
+    if !replaces, try scope.transaction.exists(destination) { return .integer(0) }
+    try put(entry, at: destination, &scope)
     return .integer(1)
   }
 
@@ -90,11 +90,11 @@ enum KeyCommands {
   private static func put(
     _ entry: RedisEntry,
     at destination: RedisKey,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) {
-    let ttl = try turn.transaction.remainingTTL(of: entry)
+    let ttl = try scope.transaction.remainingTTL(of: entry)
     let lifetime = ttl.map { RedisEntry.Lifetime.expiring(RedisTTL(clamping: $0)) }
-    try turn.transaction.put(entry.value, at: destination, lifetime ?? .unbounded)
+    try scope.transaction.put(entry.value, at: destination, lifetime ?? .unbounded)
   }
 
   // MARK: Keyspace commands
@@ -102,13 +102,13 @@ enum KeyCommands {
   private static func listing(
     matching text: [UInt8],
     limit: Int? = nil,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> KeyListing {
-    let pattern = try Glob(text, &turn.meter)
-    let prefix = RedisKeys.prefix(forDatabase: turn.session.database)
+    let pattern = try Glob(text, &scope.meter)
+    let prefix = RedisKeys.prefix(forDatabase: scope.session.database)
     let start = prefix + pattern.prefix
     // Each lookup of the listing's result hashes its range.
-    try turn.meter.charge(keys: 4, bytes: 32 * start.count)
+    try scope.meter.charge(keys: 4, bytes: 32 * start.count)
     return KeyListing(
       range: KeyRange(prefix: start),
       prefixByteCount: prefix.count,
@@ -119,22 +119,22 @@ enum KeyCommands {
 
   @Sendable private static func listKeys(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let listing = try listing(matching: command[1], &turn)
-    return try turn.transaction.readRange(.names(listing)).names
+    let listing = try listing(matching: command[1], &scope)
+    return try scope.transaction.readRange(.names(listing)).names
   }
 
   @Sendable private static func databaseSize(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    .integer(Int64(try turn.transaction.readRange(.count(turn.databaseRange)).count))
+    .integer(Int64(try scope.transaction.readRange(.count(scope.databaseRange)).count))
   }
 
   @Sendable private static func flush(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let option = command.count > 1 ? command.keyword(1) : "SYNC"
     guard command.count <= 2, ["SYNC", "ASYNC"].contains(option) else { throw .failure(.syntax) }
@@ -143,9 +143,9 @@ enum KeyCommands {
     // Only database prefixes have a digit after "redis/", so this excludes cursors and channels.
     let range =
       command.name == "FLUSHDB"
-      ? turn.databaseRange
+      ? scope.databaseRange
       : KeyRange(from: rootPrefix + [digits.lowerBound], to: rootPrefix + [digits.upperBound + 1])
-    try turn.transaction.removeAll(in: range)
+    try scope.transaction.removeAll(in: range)
     return .ok
   }
 
@@ -179,7 +179,7 @@ enum KeyCommands {
 
   @Sendable private static func scan(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     try HashCommands.validateCursor(command[1])
     let options = try ScanOptions(command)
@@ -187,17 +187,17 @@ enum KeyCommands {
     else {
       throw .failure("ERR invalid cursor")
     }
-    var listing = try listing(matching: options.pattern, limit: options.pageSize, &turn)
+    var listing = try listing(matching: options.pattern, limit: options.pageSize, &scope)
     listing.type = options.type
-    try turn.transaction.prefetch(.user(turn.session.credential))
-    if cursor != 0 { listing.range = try remainingRange(of: listing.range, after: cursor, &turn) }
-    let read = try turn.transaction.readRange(.names(listing))
+    try scope.transaction.prefetch(.user(scope.session.credential))
+    if cursor != 0 { listing.range = try remainingRange(of: listing.range, after: cursor, &scope) }
+    let read = try scope.transaction.readRange(.names(listing))
     var newCursor: UInt64 = 0
     if let next = read.next {
-      guard !turn.isInReadOnlyScript else {
+      guard !scope.isInReadOnlyScript else {
         throw .failure("ERR a multi-page SCAN stores a cursor, which read-only scripts cannot do")
       }
-      newCursor = try saveCursor(at: next, &turn)
+      newCursor = try saveCursor(at: next, &scope)
     }
     return .array([.text(String(newCursor)), read.names])
   }
@@ -207,30 +207,31 @@ enum KeyCommands {
   /// The node stores the cursor with its own credential, so the client needs no permission for it.
   private static func saveCursor(
     at position: [UInt8],
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> UInt64 {
     // Deriving the cursor from the position makes every attempt store the same key. Limit it to 52
     // bits, because clients may parse it as a signed integer or a double.
-    try turn.meter.charge(keys: 4, bytes: 16 * position.count)
+    try scope.meter.charge(keys: 4, bytes: 16 * position.count)
     let hash = SHA256.hash(position[...]).prefix(8).reduce(UInt64(0)) { $0 << 8 | UInt64($1) }
     let cursor = max(hash >> 12, 1)
-    let key = try key(ofCursor: cursor, &turn)
+    let key = try key(ofCursor: cursor, &scope)
     let write = RedisQuery.storeCursor(key, position: HashedBytes(position))
-    if try turn.user().canStoreScripts, case .cursor(.some) = try turn.transaction.result(of: write)
+    if try scope.user().canStoreScripts,
+      case .cursor(.some) = try scope.transaction.result(of: write)
     {
       return cursor
     }
-    let directory = try turn.user().directory
-    turn.newCursors.append(.init(directory: directory, key: key.bytes, next: position))
+    let directory = try scope.user().directory
+    scope.newCursors.append(.init(directory: directory, key: key.bytes, next: position))
     return cursor
   }
 
   private static func key(
     ofCursor cursor: UInt64,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisKey {
-    let prefix = try turn.user().cursorPrefix
-    return try RedisKey(prefix: prefix, name: Array(String(cursor).utf8), &turn.meter)
+    let prefix = try scope.user().cursorPrefix
+    return try RedisKey(prefix: prefix, name: Array(String(cursor).utf8), &scope.meter)
   }
 
   /// Returns the part of `range` that remains to be scanned.
@@ -240,13 +241,13 @@ enum KeyCommands {
   private static func remainingRange(
     of range: KeyRange,
     after cursor: UInt64,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> KeyRange {
-    let key = try key(ofCursor: cursor, &turn)
-    try turn.meter.charge(steps: ScanCursorCache.maxCountPerUser / 16)
-    let user = try turn.user()
-    var position = turn.localCursors[key.bytes, of: user]
-    if position == nil, case .cursor(let stored) = try turn.transaction.result(of: .cursor(key)) {
+    let key = try key(ofCursor: cursor, &scope)
+    try scope.meter.charge(steps: ScanCursorCache.maxCountPerUser / 16)
+    let user = try scope.user()
+    var position = scope.localCursors[key.bytes, of: user]
+    if position == nil, case .cursor(let stored) = try scope.transaction.result(of: .cursor(key)) {
       position = stored
     }
     guard let position else {
@@ -254,7 +255,7 @@ enum KeyCommands {
     }
     // Validate the stored cursor, because clients of other protocols can overwrite it.
     guard position.count <= CommandLimits.keyByteCount else { throw .failure("ERR invalid cursor") }
-    try turn.meter.charge(bytes: 16 * position.count)
+    try scope.meter.charge(bytes: 16 * position.count)
     // The range has all keys with the prefix `range.start`.
     return position.starts(with: range.start) ? KeyRange(from: position, to: range.end) : range
   }

@@ -9,19 +9,22 @@ enum NumberCommands {
 
   @Sendable private static func increment(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     var delta = command.count == 3 ? try command.integer(2) : 1
     if command.name.hasPrefix("DECR") {
       guard delta != .min else { throw .failure("ERR decrement would overflow") }
       delta = -delta
     }
-    let key = try turn.key(command[1])
-    if let operationIndex = try turn.transaction.addWithoutReading(delta, to: key) {
+    let key = try scope.key(command[1])
+    if let operationIndex = try scope.transaction.addWithoutReading(delta, to: key) {
       return .deferredInteger(operations: [operationIndex], base: 0)
     }
-    let sum = try sum(of: try turn.string(at: key), delta)
-    try turn.transaction.putCoalescing(StoredValue.encode(string: Array(String(sum).utf8)), at: key)
+    let sum = try sum(of: try scope.string(at: key), delta)
+    try scope.transaction.putCoalescing(
+      StoredValue.encode(string: Array(String(sum).utf8)),
+      at: key
+    )
     return .integer(sum)
   }
 
@@ -42,16 +45,16 @@ enum NumberCommands {
 
   @Sendable private static func incrementByFloat(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let key = try turn.key(command[1])
-    let text = try turn.string(at: key) ?? [UInt8(ascii: "0")]
-    guard let number = try DecimalNumber.parse(text, &turn.meter),
-      let delta = try DecimalNumber.parse(command[2], &turn.meter)
+    let key = try scope.key(command[1])
+    let text = try scope.string(at: key) ?? [UInt8(ascii: "0")]
+    guard let number = try DecimalNumber.parse(text, &scope.meter),
+      let delta = try DecimalNumber.parse(command[2], &scope.meter)
     else { throw .failure(.notAFloat) }
     guard let sum = number.adding(delta) else { throw .failure(.nonFiniteIncrement) }
     let result = Array(sum.description.utf8)
-    try turn.put(result, at: key, nil)
+    try scope.put(result, at: key, nil)
     return .bulk(result)
   }
 }

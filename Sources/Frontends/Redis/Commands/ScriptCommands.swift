@@ -27,25 +27,25 @@ enum ScriptCommands {
   /// Parses a digest argument, or returns `nil` if no script can have that digest.
   private static func parseDigest(
     _ argument: [UInt8],
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> HashedBytes? {
     guard argument.count == digestByteCount else { return nil }
-    try turn.meter.charge(steps: 2)
-    return try HashedBytes(argument.map(\.lowercased), &turn.meter)
+    try scope.meter.charge(steps: 2)
+    return try HashedBytes(argument.map(\.lowercased), &scope.meter)
   }
 
   private static func digest(
     of source: [UInt8],
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> HashedBytes {
     guard source.count <= RedisLimits.maxScriptBytes else {
       let message = "script exceeds \(RedisLimits.maxScriptBytes >> 10) KiB"
       throw ScriptError(message, line: 1).interruption
     }
-    try turn.meter.charge(bytes: Script.digestCost(of: source))
-    if let last = turn.lastScript, last.source == source { return last.digest }
+    try scope.meter.charge(bytes: Script.digestCost(of: source))
+    if let last = scope.lastScript, last.source == source { return last.digest }
     let digest = HashedBytes(SHA1.hexDigest(of: source))
-    turn.lastScript = (source, digest)
+    scope.lastScript = (source, digest)
     return digest
   }
 
@@ -54,31 +54,33 @@ enum ScriptCommands {
     _ source: [UInt8],
     as digest: HashedBytes,
     of user: RedisUser,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> Script {
-    if let script = turn.cachedScript(digest, of: user) { return script }
-    let script = try Script(source, &turn.meter)
-    let copyCount = turn.scripts.copyCount(for: user)
-    try turn.meter.charge(steps: copyCount)
-    turn.newScripts.insert(script, as: digest, in: user.directory)
+    if let script = scope.cachedScript(digest, of: user) { return script }
+    let script = try Script(source, &scope.meter)
+    let copyCount = scope.scripts.copyCount(for: user)
+    try scope.meter.charge(steps: copyCount)
+    scope.newScripts.insert(script, as: digest, in: user.directory)
     return script
   }
 
   private static func key(
     of digest: HashedBytes,
     _ user: RedisUser,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisKey {
-    try turn.meter.charge(steps: 2, bytes: user.directory.bytes.count)
-    return try RedisKey(prefix: user.scriptPrefix, name: digest.bytes, &turn.meter)
+    try scope.meter.charge(steps: 2, bytes: user.directory.bytes.count)
+    return try RedisKey(prefix: user.scriptPrefix, name: digest.bytes, &scope.meter)
   }
 
   /// Returns the source that SCRIPT LOAD stored in the cluster, or `nil` if there is none.
   private static func storedSource(
     at key: RedisKey,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> [UInt8]? {
-    guard case .script(let text) = try turn.transaction.result(of: .script(key)) else { return nil }
+    guard case .script(let text) = try scope.transaction.result(of: .script(key)) else {
+      return nil
+    }
     return text
   }
 
@@ -87,23 +89,23 @@ enum ScriptCommands {
   /// Returns the script and its digest for an EVAL or EVALSHA command.
   private static func script(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> (Script, digest: HashedBytes) {
-    let user = try turn.user()
+    let user = try scope.user()
     guard command.name.hasPrefix("EVALSHA") else {
-      let digest = try digest(of: command[1], &turn)
-      return (try compile(command[1], as: digest, of: user, &turn), digest)
+      let digest = try digest(of: command[1], &scope)
+      return (try compile(command[1], as: digest, of: user, &scope), digest)
     }
-    guard let digest = try parseDigest(command[1], &turn) else { throw .failure(.noScript) }
-    if let script = turn.cachedScript(digest, of: user) { return (script, digest) }
-    let key = try key(of: digest, user, &turn)
-    guard let source = try storedSource(at: key, &turn) else { throw .failure(.noScript) }
-    return (try compile(source, as: digest, of: user, &turn), digest)
+    guard let digest = try parseDigest(command[1], &scope) else { throw .failure(.noScript) }
+    if let script = scope.cachedScript(digest, of: user) { return (script, digest) }
+    let key = try key(of: digest, user, &scope)
+    guard let source = try storedSource(at: key, &scope) else { throw .failure(.noScript) }
+    return (try compile(source, as: digest, of: user, &scope), digest)
   }
 
   private static func start(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> Run {
     let keyCount = try command.integer(2)
     guard keyCount >= 0 else { throw .failure("ERR Number of keys can't be negative") }
@@ -112,16 +114,16 @@ enum ScriptCommands {
     }
     let keys = command.arguments.dropFirst(3).prefix(Int(keyCount))
     // Look up the user in the same round trip as the keys.
-    try turn.transaction.prefetch(.user(turn.session.credential))
-    try turn.transaction.fetch(try turn.keys(keys))
-    let (script, digest) = try script(command, &turn)
+    try scope.transaction.prefetch(.user(scope.session.credential))
+    try scope.transaction.fetch(try scope.keys(keys))
+    let (script, digest) = try script(command, &scope)
     let isReadOnlyCommand = command.name.hasSuffix("_RO")
     if isReadOnlyCommand, script.header?.isReadOnly == false {
       throw .failure("ERR Can not execute a script with write flag using *_ro command.")
     }
     // An earlier command lacks data, so this attempt can't be the last.
-    guard turn.transaction.pendingQueries.isEmpty else { throw .needsQuery }
-    try turn.meter.charge(keys: 6, steps: command.count / 2)
+    guard scope.transaction.pendingQueries.isEmpty else { throw .needsQuery }
+    try scope.meter.charge(keys: 6, steps: command.count / 2)
     var state = LuaState(script)
     state.begin(keys: keys, arguments: command.arguments[keys.endIndex...])
     let isReadOnly = isReadOnlyCommand || script.header?.isReadOnly == true
@@ -130,27 +132,27 @@ enum ScriptCommands {
 
   @Sendable private static func evaluate(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     var run =
-      if let run = turn.suspendedScripts.popLast() { run } else { try start(command, &turn) }
-    let previousCanDefer = turn.transaction.canDefer
-    turn.transaction.canDefer = false
-    turn.isInScript = true
-    turn.isInReadOnlyScript = run.isReadOnly
-    // Move the turn and the state, because the script's first change to a copy would copy it all.
-    var interpreter = LuaInterpreter(turn: consume turn, state: run.state)
+      if let run = scope.suspendedScripts.popLast() { run } else { try start(command, &scope) }
+    let previousCanDefer = scope.transaction.canDefer
+    scope.transaction.canDefer = false
+    scope.isInScript = true
+    scope.isInReadOnlyScript = run.isReadOnly
+    // Move the scope and the state, because the script's first change to a copy would copy it all.
+    var interpreter = LuaInterpreter(scope: consume scope, state: run.state)
     run.state = LuaState(run.state.script)
     let result = interpreter.run()
-    turn = interpreter.turn
-    turn.transaction.canDefer = previousCanDefer
-    turn.isInScript = false
-    turn.isInReadOnlyScript = false
+    scope = interpreter.scope
+    scope.transaction.canDefer = previousCanDefer
+    scope.isInScript = false
+    scope.isInReadOnlyScript = false
     switch result {
     case .success(let reply): return reply
     case .failure(.interrupted(.suspended)):
       run.state = interpreter.state
-      turn.suspendedScripts.append(run)
+      scope.suspendedScripts.append(run)
       throw .suspended
     case .failure(.interrupted(let interruption)): throw interruption
     case .failure(.raised(let text, let line)):
@@ -169,18 +171,18 @@ enum ScriptCommands {
 
   @Sendable private static func runSubcommand(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let user = try turn.user()
+    let user = try scope.user()
     switch command.keyword(1) {
-    case "LOAD": return try load(command[2], for: user, &turn)
-    case "EXISTS": return try exists(command.arguments.dropFirst(2), for: user, &turn)
+    case "LOAD": return try load(command[2], for: user, &scope)
+    case "EXISTS": return try exists(command.arguments.dropFirst(2), for: user, &scope)
     default:
       let mode = command.count > 2 ? command.keyword(2) : "SYNC"
       guard command.count <= 3, ["SYNC", "ASYNC"].contains(mode) else {
         throw .failure("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
       }
-      try turn.transaction.removeScripts(of: user)
+      try scope.transaction.removeScripts(of: user)
       return .ok
     }
   }
@@ -188,17 +190,17 @@ enum ScriptCommands {
   private static func load(
     _ source: [UInt8],
     for user: RedisUser,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let digest = try digest(of: source, &turn)
-    _ = try compile(source, as: digest, of: user, &turn)
+    let digest = try digest(of: source, &scope)
+    _ = try compile(source, as: digest, of: user, &scope)
     // Store the script in the cluster so that it's available on every node and survives restarts.
-    let key = try key(of: digest, user, &turn)
-    guard user.canStoreScripts, try storedSource(at: key, &turn) == nil else {
+    let key = try key(of: digest, user, &scope)
+    guard user.canStoreScripts, try storedSource(at: key, &scope) == nil else {
       return .bulk(digest.bytes)
     }
-    let write = RedisQuery.storeScript(key, source: try HashedBytes(source, &turn.meter))
-    guard case .script(.some) = try turn.transaction.result(of: write) else {
+    let write = RedisQuery.storeScript(key, source: try HashedBytes(source, &scope.meter))
+    guard case .script(.some) = try scope.transaction.result(of: write) else {
       throw .failure(
         """
         ERR too many stored scripts (limit is \(RedisLimits.maxStoredScriptsPerUser) per user): \
@@ -212,17 +214,17 @@ enum ScriptCommands {
   private static func exists(
     _ arguments: ArraySlice<[UInt8]>,
     for user: RedisUser,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     var replies = AggregateReplyBuilder()
     var hasPendingQuery = false
     for argument in arguments {
       var exists = false
-      if let digest = try parseDigest(argument, &turn) {
+      if let digest = try parseDigest(argument, &scope) {
         do throws(CommandInterruption) {
-          exists = turn.cachedScript(digest, of: user) != nil
+          exists = scope.cachedScript(digest, of: user) != nil
           if !exists {
-            exists = try storedSource(at: try key(of: digest, user, &turn), &turn) != nil
+            exists = try storedSource(at: try key(of: digest, user, &scope), &scope) != nil
           }
         } catch {
           // Collect the remaining digests' queries into the same round trip.
@@ -230,7 +232,7 @@ enum ScriptCommands {
           hasPendingQuery = true
         }
       }
-      try replies.append(.integer(exists ? 1 : 0), &turn.meter)
+      try replies.append(.integer(exists ? 1 : 0), &scope.meter)
     }
     if hasPendingQuery { throw .needsQuery }
     return replies.reply()

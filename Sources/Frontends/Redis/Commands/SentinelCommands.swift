@@ -19,16 +19,16 @@ enum SentinelCommands {
 
   @Sendable private static func sentinel(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let subcommand = command.keyword(1)
     switch subcommand {
-    case "MYID": return .text(runID(of: turn.node.node))
+    case "MYID": return .text(runID(of: scope.node.node))
     case "MASTERS":
-      guard let leader = try confirmedLeader(&turn) else { return .array([]) }
-      return .array([describeMaster(leader, turn.node)])
+      guard let leader = try confirmedLeader(&scope) else { return .array([]) }
+      return .array([describeMaster(leader, scope.node)])
     case _ where command[2].elementsEqual(serviceName.utf8):
-      return try describeService(subcommand, origin: command.origin, &turn)
+      return try describeService(subcommand, origin: command.origin, &scope)
     case "GET-MASTER-ADDR-BY-NAME": return .nullArray
     default: throw .failure("ERR No such master with that name")
     }
@@ -37,24 +37,24 @@ enum SentinelCommands {
   private static func describeService(
     _ subcommand: String,
     origin: RedisCommand.Origin,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     if subcommand == "REPLICAS" || subcommand == "SLAVES" { return .array([]) }
     if subcommand == "SENTINELS" {
-      let node = turn.node
+      let node = scope.node
       let others = node.members.filter { $0.id != node.node }.compactMap { SentinelNode($0) }
       return .array(others.map { describe($0, name: runID(of: $0.id), flags: "sentinel") })
     }
-    guard let leader = try confirmedLeader(&turn) else {
+    guard let leader = try confirmedLeader(&scope) else {
       guard subcommand != "CKQUORUM", origin == .client else {
         throw .failure("NOQUORUM this node is not in contact with a leader")
       }
       // Clients ask the next Sentinel after a lost connection, but some give up after an error.
-      turn.session.hasQuit = true
+      scope.session.hasQuit = true
       return .omitted
     }
     switch subcommand {
-    case "MASTER": return describeMaster(leader, turn.node)
+    case "MASTER": return describeMaster(leader, scope.node)
     case "CKQUORUM": return .status("OK a quorum of nodes follows the leader")
     default: return .array([.text(leader.host), .text(leader.port)])
     }
@@ -65,12 +65,12 @@ enum SentinelCommands {
   /// The confirmation waits for an election. A client that has just lost its connection therefore
   /// gets the new leader instead of the failed one.
   private static func confirmedLeader(
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> SentinelNode? {
-    guard case .hasQuorum(true) = try turn.transaction.result(of: .quorum),
-      let leader = SentinelNode(leaderOf: turn.node)
+    guard case .hasQuorum(true) = try scope.transaction.result(of: .quorum),
+      let leader = SentinelNode(leaderOf: scope.node)
     else { return nil }
-    turn.session.reportedLeader = leader
+    scope.session.reportedLeader = leader
     return leader
   }
 

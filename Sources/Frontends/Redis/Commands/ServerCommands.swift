@@ -19,7 +19,7 @@ enum ServerCommands {
   /// Handles COMMAND without returning metadata, because clients fall back to built-in tables.
   @Sendable private static func command(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     switch command.count > 1 ? command.keyword(1) : "" {
     case "COUNT": .integer(Int64(CommandSpec.all.count))
@@ -31,7 +31,7 @@ enum ServerCommands {
 
   @Sendable private static func configure(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     switch command.keyword(1) {
     case "GET" where command.count > 2: return .map([])
@@ -43,9 +43,9 @@ enum ServerCommands {
 
   @Sendable private static func info(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let node = turn.node
+    let node = scope.node
     return .text(
       """
       # Server\r
@@ -76,42 +76,42 @@ enum ServerCommands {
 
   @Sendable private static func role(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    .array([.text("master"), .integer(Int64(clamping: turn.node.revision.rawValue)), .array([])])
+    .array([.text("master"), .integer(Int64(clamping: scope.node.revision.rawValue)), .array([])])
   }
 
   @Sendable private static func time(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let (seconds, milliseconds) = turn.wallTime.quotientAndRemainder(dividingBy: 1000)
+    let (seconds, milliseconds) = scope.wallTime.quotientAndRemainder(dividingBy: 1000)
     return .array([.text(String(seconds)), .text(String(milliseconds * 1000))])
   }
 
   /// Handles WAIT without blocking, because acknowledged writes are already durable on a quorum.
   @Sendable private static func wait(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     _ = try command.integer(1)
     guard let timeout = Int64(redis: command[2]) else {
       throw .failure("ERR timeout is not an integer or out of range")
     }
     guard timeout >= 0 else { throw .failure("ERR timeout is negative") }
-    try turn.transaction.requireNoWrites()
-    return .integer(Int64(turn.node.members.count(where: \.isVoter) / 2))
+    try scope.transaction.requireNoWrites()
+    return .integer(Int64(scope.node.members.count(where: \.isVoter) / 2))
   }
 
   @Sendable private static func cluster(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     throw .failure("ERR This instance has cluster support disabled")
   }
 
   @Sendable private static func modules(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply { .array([]) }
 }

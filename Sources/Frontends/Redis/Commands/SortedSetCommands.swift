@@ -11,9 +11,9 @@ enum SortedSetCommands {
 
   private static func sortedSet(
     at key: RedisKey,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisSortedSet {
-    guard let value = try turn.value(at: key) else { return RedisSortedSet() }
+    guard let value = try scope.value(at: key) else { return RedisSortedSet() }
     guard case .sortedSet(let set) = value else { throw .failure(.wrongType) }
     return set
   }
@@ -64,27 +64,27 @@ enum SortedSetCommands {
 
   @Sendable private static func add(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let options = try AddOptions(command, &turn.meter)
+    let options = try AddOptions(command, &scope.meter)
     var members = [[UInt8]]()
     var givenScores = [Double]()
     for index in stride(from: options.start, to: command.count, by: 2) {
-      guard let score = try RedisDouble.parse(command[index][...], &turn.meter) else {
+      guard let score = try RedisDouble.parse(command[index][...], &scope.meter) else {
         throw .failure(.notAFloat)
       }
       givenScores.append(score)
       members.append(command[index + 1])
     }
-    let key = try turn.key(command[1])
-    var set = try sortedSet(at: key, &turn)
-    let storedScores = try set.scores(of: members[...], &turn.meter)
+    let key = try scope.key(command[1])
+    var set = try sortedSet(at: key, &scope)
+    let storedScores = try set.scores(of: members[...], &scope.meter)
     var changes: [HashedBytes: Double] = [:]
     var replaced = [[UInt8]]()
     var count = Int64(0)
     var lastScore: Double?
     for index in members.indices {
-      let member = try HashedBytes(members[index], &turn.meter)
+      let member = try HashedBytes(members[index], &scope.meter)
       let old = changes[member] ?? storedScores[index]
       lastScore = try options.score(from: old, given: givenScores[index])
       guard let new = lastScore, new != old else { continue }
@@ -93,38 +93,38 @@ enum SortedSetCommands {
       if old == nil || options.countsUpdates { count += 1 }
     }
     if !changes.isEmpty {
-      if !replaced.isEmpty { try set.remove(replaced, &turn.meter) }
+      if !replaced.isEmpty { try set.remove(replaced, &scope.meter) }
       let entries = changes.map { RedisSortedSet.Entry(member: $0.key.bytes[...], score: $0.value) }
-      try set.insert(entries, &turn.meter)
-      try turn.putCollection(set.hash.encoded, count: set.count, at: key)
+      try set.insert(entries, &scope.meter)
+      try scope.putCollection(set.hash.encoded, count: set.count, at: key)
     }
     guard options.isIncrement else { return .integer(count) }
     guard let lastScore else { return .null }
-    return .double(try RedisDouble.text(lastScore, &turn.meter))
+    return .double(try RedisDouble.text(lastScore, &scope.meter))
   }
 
   @Sendable private static func remove(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let key = try turn.key(command[1])
-    var set = try sortedSet(at: key, &turn)
+    let key = try scope.key(command[1])
+    var set = try sortedSet(at: key, &scope)
     let oldCount = set.count
-    try set.remove(Array(command.arguments.dropFirst(2)), &turn.meter)
-    if set.count < oldCount { try turn.putCollection(set.hash.encoded, count: set.count, at: key) }
+    try set.remove(Array(command.arguments.dropFirst(2)), &scope.meter)
+    if set.count < oldCount { try scope.putCollection(set.hash.encoded, count: set.count, at: key) }
     return .integer(Int64(oldCount - set.count))
   }
 
   @Sendable private static func removeRange(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let isByScore = command.name == "ZREMRANGEBYSCORE"
-    var (set, ranks) = try select(command, isByScore: isByScore, &turn)
+    var (set, ranks) = try select(command, isByScore: isByScore, &scope)
     guard !ranks.isEmpty else { return .integer(0) }
-    try set.remove(ranks: ranks, &turn.meter)
-    let key = try turn.key(command[1])
-    try turn.putCollection(set.hash.encoded, count: set.count, at: key)
+    try set.remove(ranks: ranks, &scope.meter)
+    let key = try scope.key(command[1])
+    try scope.putCollection(set.hash.encoded, count: set.count, at: key)
     return .integer(Int64(ranks.count))
   }
 
@@ -135,17 +135,17 @@ enum SortedSetCommands {
     _ command: RedisCommand,
     isByScore: Bool,
     isReversed: Bool = false,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> (set: RedisSortedSet, ranks: Range<Int>) {
     if isByScore {
       let (min, max) = isReversed ? (command[3], command[2]) : (command[2], command[3])
-      let range = try ScoreRange(min: min, max: max, &turn.meter)
-      let set = try sortedSet(at: try turn.key(command[1]), &turn)
-      try turn.meter.charge(keys: 2)
+      let range = try ScoreRange(min: min, max: max, &scope.meter)
+      let set = try sortedSet(at: try scope.key(command[1]), &scope)
+      try scope.meter.charge(keys: 2)
       return (set, set.ranks(in: range))
     }
     let range = try RankRange(command)
-    let set = try sortedSet(at: try turn.key(command[1]), &turn)
+    let set = try sortedSet(at: try scope.key(command[1]), &scope)
     let ranks = range.indices(count: set.count)
     guard isReversed else { return (set, ranks) }
     return (set, (set.count - ranks.upperBound)..<(set.count - ranks.lowerBound))
@@ -153,29 +153,29 @@ enum SortedSetCommands {
 
   @Sendable private static func count(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     guard command.name == "ZCARD" else {
-      return .integer(Int64(try select(command, isByScore: true, &turn).ranks.count))
+      return .integer(Int64(try select(command, isByScore: true, &scope).ranks.count))
     }
-    return .integer(Int64(try sortedSet(at: try turn.key(command[1]), &turn).count))
+    return .integer(Int64(try sortedSet(at: try scope.key(command[1]), &scope).count))
   }
 
   @Sendable private static func score(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let set = try sortedSet(at: try turn.key(command[1]), &turn)
-    guard let score = try set.scores(of: [command[2]], &turn.meter)[0] else { return .null }
-    return .double(try RedisDouble.text(score, &turn.meter))
+    let set = try sortedSet(at: try scope.key(command[1]), &scope)
+    guard let score = try set.scores(of: [command[2]], &scope.meter)[0] else { return .null }
+    return .double(try RedisDouble.text(score, &scope.meter))
   }
 
   @Sendable private static func rank(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let set = try sortedSet(at: try turn.key(command[1]), &turn)
-    return try set.rank(of: command[2], &turn.meter).map { .integer(Int64($0)) } ?? .null
+    let set = try sortedSet(at: try scope.key(command[1]), &scope)
+    return try set.rank(of: command[2], &scope.meter).map { .integer(Int64($0)) } ?? .null
   }
 
   private struct RangeOptions {
@@ -215,14 +215,14 @@ enum SortedSetCommands {
 
   @Sendable private static func range(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let options = try RangeOptions(command)
     let (set, ranks) = try select(
       command,
       isByScore: options.isByScore,
       isReversed: options.isReversed,
-      &turn
+      &scope
     )
     guard options.offset >= 0 else { return .array([]) }
     let limit = options.limit < 0 ? Int.max : options.limit
@@ -230,10 +230,10 @@ enum SortedSetCommands {
     for index in (0..<ranks.count).dropFirst(options.offset).prefix(limit) {
       let entry = set[options.isReversed ? ranks.upperBound - 1 - index : ranks.lowerBound + index]
       if options.includesScores {
-        let score = try RedisDouble.text(entry.score, &turn.meter)
-        try replies.appendPair(.bytes(entry.member), .double(score), &turn)
+        let score = try RedisDouble.text(entry.score, &scope.meter)
+        try replies.appendPair(.bytes(entry.member), .double(score), &scope)
       } else {
-        try replies.append(.bytes(entry.member), &turn.meter)
+        try replies.append(.bytes(entry.member), &scope.meter)
       }
     }
     return replies.reply()
@@ -241,15 +241,15 @@ enum SortedSetCommands {
 
   @Sendable private static func scan(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     try HashCommands.validateCursor(command[2])
-    let hash = try sortedSet(at: try turn.key(command[1]), &turn).hash
+    let hash = try sortedSet(at: try scope.key(command[1]), &scope).hash
     var replies = AggregateReplyBuilder()
-    for field in try HashCommands.scannedFields(of: hash, command, &turn.meter) {
+    for field in try HashCommands.scannedFields(of: hash, command, &scope.meter) {
       let score = RedisSortedSet.score(in: hash.encoded[field.value])
-      try replies.append(.bytes(hash.encoded[field.name]), &turn.meter)
-      try replies.append(.bytes(try RedisDouble.text(score, &turn.meter)), &turn.meter)
+      try replies.append(.bytes(hash.encoded[field.name]), &scope.meter)
+      try replies.append(.bytes(try RedisDouble.text(score, &scope.meter)), &scope.meter)
     }
     return .array([.text("0"), replies.reply()])
   }
@@ -294,32 +294,32 @@ enum SortedSetCommands {
 
   @Sendable private static func storeIntersection(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let count = Int(try command.integer(2))
     guard count > 0 else {
       throw .failure("ERR at least 1 input key is needed for 'zinterstore' command")
     }
     guard count <= command.count - 3 else { throw .failure(.syntax) }
-    let destination = try turn.key(command[1])
-    let keys = try turn.keys(command.arguments[3..<(3 + count)])
-    try turn.transaction.fetch(keys)
+    let destination = try scope.key(command[1])
+    let keys = try scope.keys(command.arguments[3..<(3 + count)])
+    try scope.transaction.fetch(keys)
     var sources: [RedisHash] = []
     for key in keys {
-      switch try turn.value(at: key) {
+      switch try scope.value(at: key) {
       case nil: sources.append(RedisHash())
       case .set(let set)?: sources.append(set)
       case .sortedSet(let set)?: sources.append(set.hash)
       default: throw .failure(.wrongType)
       }
     }
-    let options = try IntersectionOptions(command, count: count, &turn.meter)
+    let options = try IntersectionOptions(command, count: count, &scope.meter)
     var result = RedisSortedSet()
-    try result.insert(try intersection(of: sources, options, &turn.meter), &turn.meter)
+    try result.insert(try intersection(of: sources, options, &scope.meter), &scope.meter)
     if result.count == 0 {
-      _ = try turn.transaction.remove([destination])
+      _ = try scope.transaction.remove([destination])
     } else {
-      try turn.transaction.put(result.hash.encoded, at: destination, .unbounded)
+      try scope.transaction.put(result.hash.encoded, at: destination, .unbounded)
     }
     return .integer(Int64(result.count))
   }

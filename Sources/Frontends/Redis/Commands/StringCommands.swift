@@ -21,9 +21,9 @@ enum StringCommands {
 
   @Sendable private static func get(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    reply(try turn.string(at: try turn.key(command[1])))
+    reply(try scope.string(at: try scope.key(command[1])))
   }
 
   // MARK: SET
@@ -67,93 +67,93 @@ enum StringCommands {
     /// Returns the requested lifetime, or `nil` if the expiration time is in the past.
     func lifetime(
       _ command: RedisCommand,
-      _ turn: RedisTurn
+      _ scope: RedisScope
     ) throws(CommandInterruption) -> RedisEntry.Lifetime? {
       guard let expiration, let index = expiration.index else { return .unbounded }
-      return try ExpirationCommands.parseExpiration(expiration.option, command, index, turn)
+      return try ExpirationCommands.parseExpiration(expiration.option, command, index, scope)
     }
   }
 
   @Sendable private static func set(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let options = try SetOptions(command)
-    let lifetime = try options.lifetime(command, turn)
-    try turn.meter.charge(keys: command.count - 3)
-    let key = try turn.key(command[1])
-    let previous = options.returnsPreviousValue ? try turn.string(at: key) : nil
-    if let mustExist = options.mustExist, try turn.transaction.exists(key) != mustExist {
+    let lifetime = try options.lifetime(command, scope)
+    try scope.meter.charge(keys: command.count - 3)
+    let key = try scope.key(command[1])
+    let previous = options.returnsPreviousValue ? try scope.string(at: key) : nil
+    if let mustExist = options.mustExist, try scope.transaction.exists(key) != mustExist {
       return reply(previous)
     }
     if let (option, index) = options.comparison,
-      try isEqual(turn.string(at: key), command[index], &turn) != (option == "IFEQ")
+      try isEqual(scope.string(at: key), command[index], &scope) != (option == "IFEQ")
     {
       return reply(previous)
     }
     if let lifetime {
-      try turn.put(command[2], at: key, options.expiration?.option == "KEEPTTL" ? nil : lifetime)
+      try scope.put(command[2], at: key, options.expiration?.option == "KEEPTTL" ? nil : lifetime)
     } else {
-      _ = try turn.transaction.remove([key])
+      _ = try scope.transaction.remove([key])
     }
     return options.returnsPreviousValue ? reply(previous) : .ok
   }
 
   @Sendable private static func setIfAbsent(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let key = try turn.key(command[1])
-    guard try !turn.transaction.exists(key) else { return .integer(0) }
-    try turn.put(command[2], at: key)
+    let key = try scope.key(command[1])
+    guard try !scope.transaction.exists(key) else { return .integer(0) }
+    try scope.put(command[2], at: key)
     return .integer(1)
   }
 
   @Sendable private static func setWithExpiration(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let unit = command.name == "SETEX" ? "EX" : "PX"
-    let lifetime = try ExpirationCommands.parseExpiration(unit, command, 2, turn)
-    try turn.put(command[3], at: try turn.key(command[1]), lifetime)
+    let lifetime = try ExpirationCommands.parseExpiration(unit, command, 2, scope)
+    try scope.put(command[3], at: try scope.key(command[1]), lifetime)
     return .ok
   }
 
   @Sendable private static func getSet(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let key = try turn.key(command[1])
-    let previous = try turn.string(at: key)
-    try turn.put(command[2], at: key)
+    let key = try scope.key(command[1])
+    let previous = try scope.string(at: key)
+    try scope.put(command[2], at: key)
     return reply(previous)
   }
 
   @Sendable private static func getAndDelete(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let key = try turn.key(command[1])
-    guard let text = try turn.string(at: key) else { return .null }
-    _ = try turn.transaction.remove([key])
+    let key = try scope.key(command[1])
+    guard let text = try scope.string(at: key) else { return .null }
+    _ = try scope.transaction.remove([key])
     return .bulk(text)
   }
 
   @Sendable private static func getAndSetExpiration(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let options = try SetOptions(command)
-    try turn.meter.charge(keys: command.count - 2)
-    let key = try turn.key(command[1])
-    let text = try turn.string(at: key)
+    try scope.meter.charge(keys: command.count - 2)
+    let key = try scope.key(command[1])
+    let text = try scope.string(at: key)
     guard text != nil, options.expiration != nil else { return reply(text) }
     if options.expiration?.option == "PERSIST" {
-      _ = try ExpirationCommands.persist(command, &turn)
-    } else if let lifetime = try options.lifetime(command, turn) {
-      try turn.transaction.setLifetime(of: key, lifetime)
+      _ = try ExpirationCommands.persist(command, &scope)
+    } else if let lifetime = try options.lifetime(command, scope) {
+      try scope.transaction.setLifetime(of: key, lifetime)
     } else {
-      _ = try turn.transaction.remove([key])
+      _ = try scope.transaction.remove([key])
     }
     return reply(text)
   }
@@ -163,43 +163,43 @@ enum StringCommands {
   private static func isEqual(
     _ text: [UInt8]?,
     _ expected: [UInt8],
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> Bool {
-    try turn.meter.charge(bytes: expected.count)
+    try scope.meter.charge(bytes: expected.count)
     return text == expected
   }
 
   @Sendable private static func deleteConditionally(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     guard command.count == 2 || command.count == 4 else {
       throw .failure(.wrongNumberOfArguments(command.name))
     }
-    let key = try turn.key(command[1])
-    guard let value = try turn.value(at: key) else { return .integer(0) }
+    let key = try scope.key(command[1])
+    guard let value = try scope.value(at: key) else { return .integer(0) }
     if command.count == 4 {
       guard case .string(let text) = value else {
         throw .failure("ERR Key should be of string type if conditions are specified")
       }
       switch command.keyword(2) {
-      case "IFEQ": guard try isEqual(text, command[3], &turn) else { return .integer(0) }
-      case "IFNE": guard try !isEqual(text, command[3], &turn) else { return .integer(0) }
+      case "IFEQ": guard try isEqual(text, command[3], &scope) else { return .integer(0) }
+      case "IFNE": guard try !isEqual(text, command[3], &scope) else { return .integer(0) }
       case "IFDEQ", "IFDNE": throw .failure(unsupportedDigest)
       default: throw .failure("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
       }
     }
-    _ = try turn.transaction.remove([key])
+    _ = try scope.transaction.remove([key])
     return .integer(1)
   }
 
   @Sendable private static func deleteIfEqual(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let key = try turn.key(command[1])
-    guard try isEqual(turn.string(at: key), command[2], &turn) else { return .integer(0) }
-    _ = try turn.transaction.remove([key])
+    let key = try scope.key(command[1])
+    guard try isEqual(scope.string(at: key), command[2], &scope) else { return .integer(0) }
+    _ = try scope.transaction.remove([key])
     return .integer(1)
   }
 
@@ -207,43 +207,43 @@ enum StringCommands {
 
   @Sendable private static func getMany(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let keys = try turn.keys(command.arguments.dropFirst())
-    try turn.transaction.fetch(keys)
+    let keys = try scope.keys(command.arguments.dropFirst())
+    try scope.transaction.fetch(keys)
     var replies = AggregateReplyBuilder()
     for key in keys {
       // MGET returns null for keys that don't hold a string.
       var element = RedisReply.null
-      if case .string(let text)? = try turn.value(at: key) { element = .bulk(text) }
-      try replies.append(element, &turn.meter)
+      if case .string(let text)? = try scope.value(at: key) { element = .bulk(text) }
+      try replies.append(element, &scope.meter)
     }
     return replies.reply()
   }
 
   @Sendable private static func setMany(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     guard command.count % 2 == 1 else {
       throw .failure(.wrongNumberOfArguments(command.name))
     }
     for index in stride(from: 1, to: command.count, by: 2) {
-      try turn.put(command[index + 1], at: try turn.key(command[index]))
+      try scope.put(command[index + 1], at: try scope.key(command[index]))
     }
     return .ok
   }
 
   @Sendable private static func setManyIfAbsent(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     guard command.count % 2 == 1 else { throw .failure(.wrongNumberOfArguments(command.name)) }
     let keyIndices = stride(from: 1, to: command.count, by: 2)
-    let keys = try turn.keys(keyIndices.map { command[$0] })
-    try turn.transaction.fetch(keys)
-    for key in keys where try turn.transaction.exists(key) { return .integer(0) }
-    _ = try setMany(command, &turn)
+    let keys = try scope.keys(keyIndices.map { command[$0] })
+    try scope.transaction.fetch(keys)
+    for key in keys where try scope.transaction.exists(key) { return .integer(0) }
+    _ = try setMany(command, &scope)
     return .integer(1)
   }
 
@@ -251,33 +251,33 @@ enum StringCommands {
 
   @Sendable private static func append(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    let key = try turn.key(command[1])
-    var text = try turn.string(at: key) ?? []
+    let key = try scope.key(command[1])
+    var text = try scope.string(at: key) ?? []
     guard text.count + command[2].count <= CommandLimits.valueByteCount else {
       throw .failure(.tooLarge)
     }
-    try turn.meter.charge(bytes: text.count)
+    try scope.meter.charge(bytes: text.count)
     text += command[2]
-    try turn.put(text, at: key, nil)
+    try scope.put(text, at: key, nil)
     return .integer(Int64(text.count))
   }
 
   @Sendable private static func length(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    .integer(Int64(try turn.string(at: try turn.key(command[1]))?.count ?? 0))
+    .integer(Int64(try scope.string(at: try scope.key(command[1]))?.count ?? 0))
   }
 
   @Sendable private static func getRange(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let first = try command.integer(2)
     let last = try command.integer(3)
-    let text = try turn.string(at: try turn.key(command[1])) ?? []
+    let text = try scope.string(at: try scope.key(command[1])) ?? []
     // Negative offsets count from the end.
     let count = Int64(text.count)
     let start = max(first < 0 ? first + count : first, 0)
@@ -285,28 +285,28 @@ enum StringCommands {
     guard start <= end, last >= 0 || first >= 0 || first <= last else { return .bulk([]) }
     // A slice would keep all of `text` allocated, which is a copy if the value is escaped.
     guard end - start < count / 2 else { return .bytes(text[Int(start)...Int(end)]) }
-    try turn.meter.charge(bytes: Int(end - start))
+    try scope.meter.charge(bytes: Int(end - start))
     return .bulk(Array(text[Int(start)...Int(end)]))
   }
 
   @Sendable private static func setRange(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     let start = try command.integer(2)
     guard start >= 0 else { throw .failure("ERR offset is out of range") }
-    let key = try turn.key(command[1])
-    var text = try turn.string(at: key) ?? []
+    let key = try scope.key(command[1])
+    var text = try scope.string(at: key) ?? []
     let replacement = command[3]
     guard !replacement.isEmpty else { return .integer(Int64(text.count)) }
     guard start <= CommandLimits.valueByteCount - replacement.count else {
       throw .failure(.tooLarge)
     }
-    try turn.meter.charge(bytes: max(text.count, Int(start)))
+    try scope.meter.charge(bytes: max(text.count, Int(start)))
     let paddingCount = Int(start) + replacement.count - text.count
     if paddingCount > 0 { text += [UInt8](repeating: 0, count: paddingCount) }
     text.replaceSubrange(Int(start)..<(Int(start) + replacement.count), with: replacement)
-    try turn.put(text, at: key, nil)
+    try scope.put(text, at: key, nil)
     return .integer(Int64(text.count))
   }
 }

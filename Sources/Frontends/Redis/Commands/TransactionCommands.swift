@@ -23,32 +23,34 @@ enum TransactionCommands {
 
   @Sendable private static func begin(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    guard !turn.session.isInTransaction else { throw .failure("ERR MULTI calls can not be nested") }
-    turn.session.beginTransaction()
+    guard !scope.session.isInTransaction else {
+      throw .failure("ERR MULTI calls can not be nested")
+    }
+    scope.session.beginTransaction()
     return .ok
   }
 
   @Sendable private static func discard(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    guard turn.session.isInTransaction else { throw .failure("ERR DISCARD without MULTI") }
-    turn.session.endTransaction()
+    guard scope.session.isInTransaction else { throw .failure("ERR DISCARD without MULTI") }
+    scope.session.endTransaction()
     return .ok
   }
 
   @Sendable private static func watch(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    guard !turn.session.isInTransaction else {
+    guard !scope.session.isInTransaction else {
       throw .failure("ERR WATCH inside MULTI is not allowed")
     }
-    do throws(CommandInterruption) { try addWatches(command, &turn) } catch {
+    do throws(CommandInterruption) { try addWatches(command, &scope) } catch {
       // A client that pipelines its transaction sees this error only after it has sent EXEC.
-      if case .failure = error { turn.session.watches.isIncomplete = true }
+      if case .failure = error { scope.session.watches.isIncomplete = true }
       throw error
     }
     return .ok
@@ -56,68 +58,68 @@ enum TransactionCommands {
 
   private static func addWatches(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) {
-    try turn.transaction.requireNoWrites()
-    let keys = try turn.keys(command.arguments.dropFirst())
-    try turn.transaction.fetch(keys)
-    var watches = turn.session.watches
-    try turn.meter.charge(steps: keys.count + watches.entries.count)
+    try scope.transaction.requireNoWrites()
+    let keys = try scope.keys(command.arguments.dropFirst())
+    try scope.transaction.fetch(keys)
+    var watches = scope.session.watches
+    try scope.meter.charge(steps: keys.count + watches.entries.count)
     for key in keys where !watches.contains(key) {
-      try watches.insert(try turn.transaction.read(key))
+      try watches.insert(try scope.transaction.read(key))
     }
-    let growth = watches.retainedByteCount - turn.session.watches.retainedByteCount
-    guard turn.session.retainedByteCount + growth <= turn.sessionByteLimit else {
+    let growth = watches.retainedByteCount - scope.session.watches.retainedByteCount
+    guard scope.session.retainedByteCount + growth <= scope.sessionByteLimit else {
       throw .failure(.outOfConnectionMemory)
     }
-    turn.session.watches = watches
+    scope.session.watches = watches
   }
 
   @Sendable private static func unwatch(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    turn.session.watches = WatchedKeys()
+    scope.session.watches = WatchedKeys()
     return .ok
   }
 
   @Sendable private static func execute(
     _ command: RedisCommand,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
-    var resumed = turn.suspendedExecs.popLast()
-    guard resumed != nil || turn.session.isInTransaction else {
+    var resumed = scope.suspendedExecs.popLast()
+    guard resumed != nil || scope.session.isInTransaction else {
       throw .failure("ERR EXEC without MULTI")
     }
-    let session = resumed?.session ?? turn.session
-    if resumed == nil { turn.session.endTransaction() }
+    let session = resumed?.session ?? scope.session
+    if resumed == nil { scope.session.endTransaction() }
     guard !session.hasQueueError, !session.watches.isIncomplete else {
       throw .failure("EXECABORT Transaction discarded because of previous errors.")
     }
     do throws(CommandInterruption) {
-      if var run = resumed.take() { return try runQueue(&run, &turn) }
-      guard try areUnchanged(session.watches.entries, &turn) else { return .nullArray }
+      if var run = resumed.take() { return try runQueue(&run, &scope) }
+      guard try areUnchanged(session.watches.entries, &scope) else { return .nullArray }
       let commands = session.queue.reversed()
-      var run = Run(session: session, savepoint: turn.transaction.savepoint, commands: commands)
-      return try runQueue(&run, &turn)
+      var run = Run(session: session, savepoint: scope.transaction.savepoint, commands: commands)
+      return try runQueue(&run, &scope)
     } catch {
       // Restore the session. If EXEC was postponed to the next batch, it needs its queue again. If
       // it failed, session changes made by commands such as SELECT must be undone.
-      if error != .needsQuery, error != .suspended { turn.session = session }
-      if case .failure = error { turn.session.endTransaction() }
+      if error != .needsQuery, error != .suspended { scope.session = session }
+      if case .failure = error { scope.session.endTransaction() }
       throw error
     }
   }
 
   private static func areUnchanged(
     _ watches: [TransactionBuffer.Read],
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> Bool {
     // Earlier commands in the pipeline may have modified a watched key.
-    if !watches.isEmpty { try turn.transaction.requireNoWrites() }
-    try turn.transaction.fetch(watches.map(\.key))
+    if !watches.isEmpty { try scope.transaction.requireNoWrites() }
+    try scope.transaction.fetch(watches.map(\.key))
     for watch in watches {
-      let modRevision = try turn.transaction.committedValue(of: watch.key)?.modified ?? .zero
+      let modRevision = try scope.transaction.committedValue(of: watch.key)?.modified ?? .zero
       guard modRevision == watch.modified else { return false }
     }
     return true
@@ -125,13 +127,13 @@ enum TransactionCommands {
 
   private static func runQueue(
     _ run: inout Run,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) -> RedisReply {
     var hasPendingQuery = false
     while let queuedCommand = run.commands.popLast() {
       var reply = RedisReply.null
       do throws(CommandInterruption) {
-        reply = try turn.run(queuedCommand)
+        reply = try scope.run(queuedCommand)
       } catch {
         switch error {
         case .failure(let failure) where failure.abortsTransaction: throw error
@@ -140,23 +142,23 @@ enum TransactionCommands {
         case .needsQuery: hasPendingQuery = true
         case .suspended:
           run.commands.append(queuedCommand)
-          turn.suspendedExecs.append(run)
+          scope.suspendedExecs.append(run)
           throw error
         case .needsOwnBatch:
-          guard turn.commandCount == 0 else { throw error }
+          guard scope.commandCount == 0 else { throw error }
           reply = .failure(notAllowedInTransaction(queuedCommand))
         }
       }
-      try run.replies.append(reply, &turn.meter)
+      try run.replies.append(reply, &scope.meter)
       run.replyByteCount += reply.heldByteCount
     }
     if hasPendingQuery { throw .needsQuery }
     // This check comes last, so that it covers the time of the reads even if nothing is committed.
     let missingKeys = run.session.watches.entries.filter { $0.modified == .zero }
-    guard try turn.transaction.requireNeverCreated(since: missingKeys) else {
-      turn.transaction.rollBack(to: run.savepoint)
-      turn.session = run.session
-      turn.session.endTransaction()
+    guard try scope.transaction.requireNeverCreated(since: missingKeys) else {
+      scope.transaction.rollBack(to: run.savepoint)
+      scope.session = run.session
+      scope.session.endTransaction()
       return .nullArray
     }
     return run.replies.reply()

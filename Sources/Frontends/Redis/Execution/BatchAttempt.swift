@@ -10,7 +10,7 @@ struct BatchAttempt: Sendable {
   /// The cost after which an attempt leaves the remaining commands to the next batch.
   private static let targetCost = WorkBudget.maxAtomicCost / 8
 
-  var turn: RedisTurn
+  var scope: RedisScope
   /// Whether a script has waited for a read.
   var hasWaited = false
   /// The replies so far, each with the RESP version in effect for its command.
@@ -20,10 +20,10 @@ struct BatchAttempt: Sendable {
   private var replyByteCount = 0
   private var heldReplyByteCount = 0
 
-  init(_ turn: RedisTurn) { self.turn = turn }
+  init(_ scope: RedisScope) { self.scope = scope }
 
   /// The size of the replies, queries, and writes.
-  var heldByteCount: Int { heldReplyByteCount + turn.transaction.heldByteCount }
+  var heldByteCount: Int { heldReplyByteCount + scope.transaction.heldByteCount }
 
   /// Runs as many of the remaining commands as can share one transaction, or until one suspends.
   ///
@@ -32,20 +32,20 @@ struct BatchAttempt: Sendable {
     let targetCost = clients.isEmpty ? Self.targetCost : 2 * Self.targetCost
     for command in commands.dropFirst(replies.count) {
       let isFull =
-        replyByteCount >= Self.targetByteCount || turn.meter.spent >= targetCost
-        || turn.transaction.isFull
+        replyByteCount >= Self.targetByteCount || scope.meter.spent >= targetCost
+        || scope.transaction.isFull
       // After a failure, a command that was left to the next batch might take effect twice.
-      guard !isFull || turn.isSuspended || turn.transaction.failure != nil else {
+      guard !isFull || scope.isSuspended || scope.transaction.failure != nil else {
         wasCutShort = true
         return
       }
       if let session = sessionOfNextClient(in: clients) {
-        turn.earlierSessions.append(turn.session)
-        turn.session = session
+        scope.earlierSessions.append(scope.session)
+        scope.session = session
       }
       let reply: RedisReply
       do throws(CommandInterruption) {
-        reply = try turn.run(command)
+        reply = try scope.run(command)
       } catch {
         switch error {
         case .failure(let failure): reply = .failure(failure)
@@ -53,27 +53,27 @@ struct BatchAttempt: Sendable {
         case .needsQuery: reply = .null
         case .suspended: return
         case .needsOwnBatch:
-          let index = turn.earlierSessions.count
+          let index = scope.earlierSessions.count
           if index > 0, clients[index].start == replies.count {
-            turn.session = turn.earlierSessions.removeLast()
+            scope.session = scope.earlierSessions.removeLast()
           }
           guard replies.isEmpty else { return }
           reply = .failure(TransactionCommands.notAllowedInTransaction(command))
         }
       }
-      replies.append((turn.session.filter(reply), turn.session.version))
+      replies.append((scope.session.filter(reply), scope.session.version))
       replyByteCount += reply.byteCount
       heldReplyByteCount += reply.heldByteCount
-      turn.commandCount += 1
+      scope.commandCount += 1
       // A client that blocks on its last command doesn't hold up the clients after it.
-      if sessionOfNextClient(in: clients) != nil { turn.isComplete = false }
-      if turn.isComplete || turn.session.hasQuit || turn.transaction.isListing { return }
+      if sessionOfNextClient(in: clients) != nil { scope.isComplete = false }
+      if scope.isComplete || scope.session.hasQuit || scope.transaction.isListing { return }
     }
   }
 
   /// Returns the next client's session if the next command is its first.
   private func sessionOfNextClient(in clients: [Client]) -> RedisSession? {
-    let index = turn.earlierSessions.count + 1
+    let index = scope.earlierSessions.count + 1
     guard index < clients.count, clients[index].start == replies.count else { return nil }
     return clients[index].session
   }

@@ -6,7 +6,7 @@ import RoostWire
 ///
 /// An attempt runs the commands against the data fetched so far. If they need more, the batch
 /// fetches it and makes another attempt. Otherwise, it commits their writes. A script that
-/// needs more, or that uses up the turn, suspends the attempt instead of ending it.
+/// needs more, or that uses up its budget, suspends the attempt instead of ending it.
 ///
 /// A batch that may write is *speculative* at first: it reads the node's own state, which the
 /// commit validates. If it ends in any other way, it starts over with linearizable reads.
@@ -41,7 +41,7 @@ struct RedisBatch: Sendable {
     /// A worker is running this client's commands.
     case delegated(worker: UInt64)
     /// This shared batch is waiting until other workers have released their reservations.
-    case waitingForTurn
+    case waitingInLine
     /// This shared batch has ended without effect, because its first client may not list keys.
     case declined
     indirect case committing(Commit)
@@ -66,7 +66,7 @@ struct RedisBatch: Sendable {
   private var committedReads: [TransactionBuffer.Read] = []
   /// The keys of a shared batch's last attempt.
   private var sharedKeys: [RedisKey] = []
-  private var hasWaitedForTurn = false
+  private var hasWaitedInLine = false
   /// Whether commands may list keys, which the worker decides for a shared batch.
   var allowsListing = true
   /// The time until which the commands stay out of workers, if one has declined them.
@@ -126,7 +126,7 @@ struct RedisBatch: Sendable {
     case .ready, .completed: true
     case .reading: queries.hasPageToFilter
     case .suspended: queries.hasPageToFilter || queries.isIdle
-    case .backingOff, .delegated, .waitingForTurn, .declined, .committing: false
+    case .backingOff, .delegated, .waitingInLine, .declined, .committing: false
     }
   }
 
@@ -169,7 +169,7 @@ struct RedisBatch: Sendable {
     self.random = random
     let sessionByteLimit = min(context.freeStateByteCount, .max / 2) + session.retainedByteCount
     return BatchAttempt(
-      RedisTurn(
+      RedisScope(
         session: session,
         transaction: TransactionBuffer(failure: failure, canDefer: canDefer),
         random: random,
@@ -190,16 +190,16 @@ struct RedisBatch: Sendable {
       return
     }
     var attempt = takeAttempt(from: session, &context)
-    let earlierCost = attempt.turn.meter.spent
-    attempt.turn.attach(queries.results, context)
+    let earlierCost = attempt.scope.meter.spent
+    attempt.scope.attach(queries.results, context)
     attempt.run(commands, of: clients)
-    context.budget.charge(bytes: attempt.turn.meter.spent - earlierCost)
-    commandCount = attempt.replies.count + (attempt.turn.isSuspended ? 1 : 0)
+    context.budget.charge(bytes: attempt.scope.meter.spent - earlierCost)
+    commandCount = attempt.replies.count + (attempt.scope.isSuspended ? 1 : 0)
     attemptByteCount = attempt.heldByteCount
     if attempt.wasCutShort { wasCutShort = true }
-    if attempt.turn.transaction.isListing {
+    if attempt.scope.transaction.isListing {
       // A range may never stop changing, so other clients and later commands don't share its fate.
-      let client = attempt.turn.earlierSessions.count
+      let client = attempt.scope.earlierSessions.count
       guard client == 0 else { return keepCommands(clients[client].start) }
       guard allowsListing else {
         phase = .declined
@@ -207,20 +207,20 @@ struct RedisBatch: Sendable {
       }
       if commandCount < commands.count { keepCommands(commandCount) }
     }
-    if attemptCount == 1, queries.results.isEmpty, canSpeculate(attempt.turn, context.node) {
+    if attemptCount == 1, queries.results.isEmpty, canSpeculate(attempt.scope, context.node) {
       queries.isSpeculative = true
     }
-    if queries.isSpeculative, !attempt.turn.mayValidateReads { return queries.discardReads() }
-    if attempt.turn.isSuspended {
+    if queries.isSpeculative, !attempt.scope.mayValidateReads { return queries.discardReads() }
+    if attempt.scope.isSuspended {
       suspend(&attempt, from: session, &context, &output)
     } else {
       finish(attempt, from: session, reservation, &context, &output)
     }
   }
 
-  private func canSpeculate(_ turn: RedisTurn, _ node: NodeInfo) -> Bool {
+  private func canSpeculate(_ scope: RedisScope, _ node: NodeInfo) -> Bool {
     // A follower that hasn't applied its clients' last writes would probably waste a commit.
-    !turn.transaction.pendingQueries.isEmpty && turn.mayValidateReads && !isShared
+    !scope.transaction.pendingQueries.isEmpty && scope.mayValidateReads && !isShared
       && node.service == .serving
       && node.revision >= node.reportedRevision
       && commands.prefix(commandCount).contains { $0.mayWrite && !$0.isPublic }
@@ -234,24 +234,24 @@ struct RedisBatch: Sendable {
     _ output: inout CodecOutput
   ) {
     let bufferByteCount = heldByteCount
-    let byteCount = attempt.turn.detach(&context.budget) + bufferByteCount
-    if let error = limitError(cost: attempt.turn.meter.spent, byteCount: byteCount, context) {
+    let byteCount = attempt.scope.detach(&context.budget) + bufferByteCount
+    if let error = limitError(cost: attempt.scope.meter.spent, byteCount: byteCount, context) {
       // Only a command that has the limits to itself fails. The ones before it go first.
       context.budget.charge(bytes: byteCount / 8)
       keepCommands(max(commandCount - 1, 1))
       return restart(commandCount == 1 ? error : nil)
     }
-    if !attempt.turn.transaction.pendingQueries.isEmpty, !attempt.hasWaited {
+    if !attempt.scope.transaction.pendingQueries.isEmpty, !attempt.hasWaited {
       attempt.hasWaited = true
       if !isShared, context.now < deadline,
-        delegateIfContended(attempt.turn, session, &context, &output)
+        delegateIfContended(attempt.scope, session, &context, &output)
       {
         return
       }
     }
     // Read at the revision of the earlier reads, so that the script sees one snapshot.
     read(
-      attempt.turn.transaction.takePendingQueries(),
+      attempt.scope.transaction.takePendingQueries(),
       at: queries.newestRevision,
       &context,
       &output
@@ -278,8 +278,8 @@ struct RedisBatch: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    if attempt.turn.transaction.needsDeferredValue { canDefer = false }
-    if attempt.turn.transaction.meter.isExceeded {
+    if attempt.scope.transaction.needsDeferredValue { canDefer = false }
+    if attempt.scope.transaction.meter.isExceeded {
       // Only a command that has the whole limit to itself fails. Its writes are rolled back.
       guard commandCount == 1 else { return keepCommands(commandCount - 1) }
       phase = .completed(makeOutcome(attempt))
@@ -288,36 +288,36 @@ struct RedisBatch: Sendable {
     if failure == nil, context.now < deadline {
       let isDeferred =
         isShared
-        ? waitIfReserved(attempt.turn.transaction, reservation, &context)
-        : delegateIfContended(attempt.turn, session, &context, &output)
+        ? waitIfReserved(attempt.scope.transaction, reservation, &context)
+        : delegateIfContended(attempt.scope, session, &context, &output)
       if isDeferred { return }
     }
-    if !attempt.turn.transaction.pendingQueries.isEmpty {
-      return read(attempt.turn.transaction.pendingQueries, at: .zero, &context, &output)
+    if !attempt.scope.transaction.pendingQueries.isEmpty {
+      return read(attempt.scope.transaction.pendingQueries, at: .zero, &context, &output)
     }
     if let count = earlyCommandCount, commandCount > count,
-      attempt.turn.transaction.operations.isEmpty
+      attempt.scope.transaction.operations.isEmpty
     {
       // Without a commit, nothing verifies that the reads are current for the later commands.
       return commands.removeLast(commands.count - count)
     }
     // Saving the cache any earlier would let the next attempt's first commands see scripts that its
     // later commands loaded.
-    if !attempt.turn.newScripts.isEmpty {
-      var scripts = attempt.turn.scripts
-      scripts.merge(attempt.turn.newScripts)
+    if !attempt.scope.newScripts.isEmpty {
+      var scripts = attempt.scope.scripts
+      scripts.merge(attempt.scope.newScripts)
       context.shared[ScriptCache.self] = scripts
     }
-    if !attempt.turn.newCursors.isEmpty {
-      var cursors = attempt.turn.localCursors
-      cursors.insert(attempt.turn.newCursors)
+    if !attempt.scope.newCursors.isEmpty {
+      var cursors = attempt.scope.localCursors
+      cursors.insert(attempt.scope.newCursors)
       context.shared[ScanCursorCache.self] = cursors
     }
-    if let error = attempt.turn.transaction.commitError {
+    if let error = attempt.scope.transaction.commitError {
       splitOrFail(error)
-    } else if let command = attempt.turn.transaction.commitCommand {
-      commit(command, of: attempt.turn, makeOutcome(attempt), context, &output)
-    } else if let (revision, staleReads) = attempt.turn.transaction.rereads {
+    } else if let command = attempt.scope.transaction.commitCommand {
+      commit(command, of: attempt.scope, makeOutcome(attempt), context, &output)
+    } else if let (revision, staleReads) = attempt.scope.transaction.rereads {
       read(staleReads, at: revision, &context, &output)
     } else {
       phase = .completed(makeOutcome(attempt))
@@ -325,14 +325,14 @@ struct RedisBatch: Sendable {
   }
 
   private func makeOutcome(_ attempt: BatchAttempt) -> Outcome {
-    let unusedWatches = Set(queries.startedWatches + attempt.turn.endedWatches).filter {
-      attempt.turn.session.subscriptions.channels[$0] == nil
+    let unusedWatches = Set(queries.startedWatches + attempt.scope.endedWatches).filter {
+      attempt.scope.session.subscriptions.channels[$0] == nil
     }
     return Outcome(
       replies: attempt.replies,
-      session: attempt.turn.session,
+      session: attempt.scope.session,
       unusedWatches: unusedWatches.sorted(),
-      earlierSessions: attempt.turn.earlierSessions
+      earlierSessions: attempt.scope.earlierSessions
     )
   }
 
@@ -407,7 +407,7 @@ struct RedisBatch: Sendable {
 
   private mutating func commit(
     _ command: Command,
-    of turn: RedisTurn,
+    of scope: RedisScope,
     _ outcome: Outcome,
     _ context: borrowing CodecContext,
     _ output: inout CodecOutput
@@ -418,8 +418,8 @@ struct RedisBatch: Sendable {
     }
     let commit = Commit(
       correlationID: queries.allocateCorrelationID(),
-      operations: turn.transaction.operations,
-      flushedUser: turn.transaction.flushedUser,
+      operations: scope.transaction.operations,
+      flushedUser: scope.transaction.flushedUser,
       outcome: outcome
     )
     output.appendWrite(
@@ -428,7 +428,7 @@ struct RedisBatch: Sendable {
       retryTimeout: retryTimeout(at: context.now),
       isDelegated: commit.flushedUser != nil
     )
-    committedReads = turn.transaction.firstReads
+    committedReads = scope.transaction.firstReads
     phase = .committing(commit)
   }
 
@@ -530,20 +530,20 @@ extension RedisBatch {
 
   /// Hands the attempt's commands to a worker if they may write and one of their keys is hot.
   private mutating func delegateIfContended(
-    _ turn: RedisTurn,
+    _ scope: RedisScope,
     _ session: RedisSession,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) -> Bool {
     let credential = session.credential ?? context.gate.connection.credential
-    let wildcard = turn.transaction.firstWildcard
-    if turn.transaction.isListing || declinedUntil != nil {
-      // A listing needs a turn only if it writes, or if conflicts keep it from getting that far.
+    let wildcard = scope.transaction.firstWildcard
+    if scope.transaction.isListing || declinedUntil != nil {
+      // A listing waits in line only if it writes, or if conflicts keep it from getting that far.
       let isStarved = wildcard != nil && conflictCount >= Self.maxConflictCount
-      guard turn.transaction.isReadyToCommit || isStarved else { return false }
+      guard scope.transaction.isReadyToCommit || isStarved else { return false }
       if let declinedUntil, context.now < declinedUntil { return false }
     }
-    guard let key = hotKey(of: turn, credential, &context) else { return false }
+    guard let key = hotKey(of: scope, credential, &context) else { return false }
     let queue = WorkerDirectory.Queue(credential: credential, key: wildcard ?? key)
     return delegate(to: queue, session, &context, &output)
   }
@@ -597,28 +597,28 @@ extension RedisBatch {
 
   /// Returns a key that has a worker, is reserved, or keeps causing conflicts.
   private func hotKey(
-    of turn: RedisTurn,
+    of scope: RedisScope,
     _ credential: Credential,
     _ context: inout CodecContext
   ) -> RedisKey? {
     if let directory = context.shared[WorkerDirectory.self], !directory.isEmpty {
-      let keys = turn.transaction.firstKeys
+      let keys = scope.transaction.firstKeys
       context.budget.charge(steps: 2 * keys.count)
       let key = keys.first { directory[.init(credential: credential, key: $0)] != nil }
       if let key { return key }
     }
-    guard turn.transaction.isReadyToCommit || turn.isSuspended else { return nil }
+    guard scope.transaction.isReadyToCommit || scope.isSuspended else { return nil }
     if conflictCount >= Self.maxConflictCount {
-      let reads = turn.transaction.firstReads
+      let reads = scope.transaction.firstReads
       let changed = zip(reads, committedReads).first {
         $0.key == $1.key && $0.modified != $1.modified
       }
-      if let key = changed?.0.key ?? reads.first?.key ?? turn.transaction.firstWildcard {
+      if let key = changed?.0.key ?? reads.first?.key ?? scope.transaction.firstWildcard {
         return key
       }
     }
     guard !context.mirroredKeys.isEmpty else { return nil }
-    return KeyReservation.firstReserved(of: turn.transaction.firstKeys, aheadOf: nil, &context)
+    return KeyReservation.firstReserved(of: scope.transaction.firstKeys, aheadOf: nil, &context)
   }
 }
 
@@ -640,13 +640,13 @@ extension RedisBatch {
   }
 
   var isDeclined: Bool { if case .declined = phase { true } else { false } }
-  var isWaitingForTurn: Bool { if case .waitingForTurn = phase { true } else { false } }
+  var isWaitingInLine: Bool { if case .waitingInLine = phase { true } else { false } }
 
   /// The keys that the worker should reserve, or `nil` if the batch has had no competition.
   ///
   /// It is also `nil` while a script is suspended, so that a slow one lets its reservation expire.
   var contendedKeys: [RedisKey]? {
-    !isSuspended && (conflictCount > 0 || hasWaitedForTurn) ? sharedKeys : nil
+    !isSuspended && (conflictCount > 0 || hasWaitedInLine) ? sharedKeys : nil
   }
 
   mutating func addClient(_ clientCommands: [RedisCommand], session: RedisSession) {
@@ -669,8 +669,8 @@ extension RedisBatch {
   }
 
   /// Restarts a waiting batch if no reservation is ahead of its own, or if its time is up.
-  mutating func resumeIfTurnHasCome(_ reservation: KeyReservation, _ context: inout CodecContext) {
-    guard isWaitingForTurn else { return }
+  mutating func resumeIfFirstInLine(_ reservation: KeyReservation, _ context: inout CodecContext) {
+    guard isWaitingInLine else { return }
     let key = KeyReservation.firstReserved(of: sharedKeys, aheadOf: reservation, &context)
     if key == nil || context.now >= deadline { restart() }
   }
@@ -685,8 +685,8 @@ extension RedisBatch {
     guard KeyReservation.firstReserved(of: sharedKeys, aheadOf: reservation, &context) != nil else {
       return false
     }
-    hasWaitedForTurn = true
-    phase = .waitingForTurn
+    hasWaitedInLine = true
+    phase = .waitingInLine
     return true
   }
 }

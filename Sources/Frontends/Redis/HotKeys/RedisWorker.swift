@@ -9,7 +9,7 @@ import RoostWire
 /// fails independently. A client gets its replies only after the commit.
 ///
 /// Commands that list keys are slow to retry and may never win. Only the worker for a wildcard runs
-/// them, and for one turn at a time.
+/// them, and only until they have to go to the back of the line.
 struct RedisWorker: ConnectionCodec {
   /// The commands that a client has handed over.
   ///
@@ -53,7 +53,7 @@ struct RedisWorker: ConnectionCodec {
   /// The number of conflicts after which a batch goes to the back of the line.
   ///
   /// A batch that keeps losing to clients of other protocols must not block the keys' other users.
-  private static let maxConflictsPerTurn = 4
+  private static let maxConflictsBeforeRequeue = 4
   /// The time until a declined job may return, as a multiple of the time that it took.
   private static let declinedTimeFactor = 16
 
@@ -107,8 +107,8 @@ struct RedisWorker: ConnectionCodec {
       }
       if batch?.acceptsClients == true { addWaitingJobs(&context.budget) }
       guard let session = runningJobs.first?.session else { preconditionFailure("empty batch") }
-      let hasLostTurn = batch?.conflictCount ?? 0 >= Self.maxConflictsPerTurn
-      batch?.allowsListing = queue.key.isWildcard && !hasLostTurn
+      let wasRequeued = batch?.conflictCount ?? 0 >= Self.maxConflictsBeforeRequeue
+      batch?.allowsListing = queue.key.isWildcard && !wasRequeued
       if let outcome = batch?.advance(from: session, &context, &output, reservation: reservation) {
         finishBatch(outcome, &context, &output)
       } else if batch?.isDeclined == true {
@@ -127,7 +127,9 @@ struct RedisWorker: ConnectionCodec {
       output.requests[index].combinedCount = unchargedCount
       unchargedCount = 0
     }
-    if let count = batch?.conflictCount, count - earlierConflictCount >= Self.maxConflictsPerTurn {
+    if let count = batch?.conflictCount,
+      count - earlierConflictCount >= Self.maxConflictsBeforeRequeue
+    {
       earlierConflictCount = count
       reservation.release(&output)
     }
@@ -135,7 +137,7 @@ struct RedisWorker: ConnectionCodec {
       reservation.hold([queue.key] + keys, now: context.now, &output)
     }
     guard timer == .distantFuture else { return }
-    if batch?.isWaitingForTurn == true {
+    if batch?.isWaitingInLine == true {
       timer = context.now.advanced(by: Self.pollInterval)
     } else if batch == nil {
       timer = context.now.advanced(by: Self.idleTimeout)
@@ -266,7 +268,7 @@ struct RedisWorker: ConnectionCodec {
         output.shouldClose = true
         return
       }
-      batch?.resumeIfTurnHasCome(reservation, &context)
+      batch?.resumeIfFirstInLine(reservation, &context)
     }
     advance(&context, &output)
   }

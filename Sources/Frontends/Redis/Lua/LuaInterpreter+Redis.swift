@@ -34,13 +34,13 @@ extension LuaInterpreter {
       throw Self.runtimeError("command exceeds \(RedisLimits.maxCommandBytes >> 20) MiB", line)
     }
     let reply: RedisReply
-    let savepoint = turn.transaction.savepoint
+    let savepoint = scope.transaction.savepoint
     do throws(CommandInterruption) {
-      reply = try turn.run(command)
+      reply = try scope.run(command)
     } catch {
-      if error == .needsQuery, !turn.transaction.needsDeferredValue {
+      if error == .needsQuery, !scope.transaction.needsDeferredValue {
         // The call is repeated from the start when the script resumes.
-        turn.transaction.rollBack(to: savepoint)
+        scope.transaction.rollBack(to: savepoint)
         throw .interrupted(.suspended)
       }
       guard case .failure(let failure) = error, !failure.abortsTransaction else {
@@ -48,7 +48,7 @@ extension LuaInterpreter {
       }
       return try failCall(failure, isProtected: isProtected, line)
     }
-    turn.transaction.release(savepoint, loggedKeys: &state.loggedKeys)
+    scope.transaction.release(savepoint, loggedKeys: &state.loggedKeys)
     try charge(bytes: reply.byteCount)
     return try value(for: reply)
   }
@@ -141,7 +141,7 @@ extension LuaInterpreter {
 
   private mutating func message(_ text: [UInt8]) throws(ExecutionError) -> String {
     let byteCount = min(text.count, RedisLimits.maxScriptMessageBytes)
-    try charge(keys: 1, bytes: RedisTurn.messageByteCost * byteCount)
+    try charge(keys: 1, bytes: RedisScope.messageByteCost * byteCount)
     return String(scriptMessage: text)
   }
 }

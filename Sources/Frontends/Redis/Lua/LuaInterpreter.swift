@@ -1,6 +1,6 @@
 /// Runs a script's instructions until the script ends or must be suspended.
 ///
-/// Like any other command, a script operates on its turn's transaction buffer, which makes it
+/// Like any other command, a script operates on its scope's transaction buffer, which makes it
 /// atomic. It is suspended when it needs a key that hasn't been fetched, or when the turn's work is
 /// used up. Lua calls never recurse in Swift, so the ``LuaState`` is all that has to be kept.
 ///
@@ -19,7 +19,7 @@ struct LuaInterpreter {
   /// The number of values that a generic `for` keeps on the stack.
   static let iteratorValueCount = 5
 
-  var turn: RedisTurn
+  var scope: RedisScope
   var state: LuaState
 
   /// Runs the script and returns its reply.
@@ -28,8 +28,8 @@ struct LuaInterpreter {
   }
 
   private mutating func runSteps() throws(ExecutionError) -> RedisReply {
-    while turn.meter.spent < turn.yieldCost {
-      turn.meter.beginStep()
+    while scope.meter.spent < scope.yieldCost {
+      scope.meter.beginStep()
       do throws(ExecutionError) {
         try charge(steps: 1)
         if let call = state.pendingCall {
@@ -61,7 +61,7 @@ struct LuaInterpreter {
   ) throws(ExecutionError) {
     do throws(CommandInterruption) {
       let byteCount = bytes + values * Self.valueCost
-      try turn.transaction.meter.charge(keys: keys, steps: steps, bytes: byteCount)
+      try scope.transaction.meter.charge(keys: keys, steps: steps, bytes: byteCount)
     } catch {
       throw .interrupted(error)
     }
@@ -326,7 +326,7 @@ struct LuaInterpreter {
       let index = state.frames.lastIndex(where: \.isProtected)
     else { throw error }
     // Raising an error is charged here, because an uncaught error ends the script.
-    try charge(keys: 4, bytes: RedisTurn.messageByteCost * text.count)
+    try charge(keys: 4, bytes: RedisScope.messageByteCost * text.count)
     state.frames.removeSubrange((index + 1)...)
     state.leave(returning: [.boolean(false), .text(text)])
   }

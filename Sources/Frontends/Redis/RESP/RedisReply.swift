@@ -100,13 +100,13 @@ struct AggregateReplyBuilder {
   mutating func appendPair(
     _ first: RedisReply,
     _ second: RedisReply,
-    _ turn: inout RedisTurn
+    _ scope: inout RedisScope
   ) throws(CommandInterruption) {
-    if turn.session.version == 3, !turn.isInScript {
-      try turn.meter.charge(steps: 2)
-      return try append(.array([first, second]), &turn.meter)
+    if scope.session.version == 3, !scope.isInScript {
+      try scope.meter.charge(steps: 2)
+      return try append(.array([first, second]), &scope.meter)
     }
-    try append(first, &turn.meter)
-    try append(second, &turn.meter)
+    try append(first, &scope.meter)
+    try append(second, &scope.meter)
   }
 }

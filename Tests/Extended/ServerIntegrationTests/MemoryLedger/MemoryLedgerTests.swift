@@ -17,8 +17,8 @@ import Testing
       "TransactionBuffer.pendingQuerySet", "TransactionBuffer.queryResults",
     ],
     "a small part of something that is measured": [
-      "Outcome.earlierSessions", "Outcome.unusedWatches", "RedisTurn.endedWatches",
-      "RedisTurn.newCursors", "TransactionBuffer.missingWatches", "WatchCall.postponedEvents",
+      "Outcome.earlierSessions", "Outcome.unusedWatches", "RedisScope.endedWatches",
+      "RedisScope.newCursors", "TransactionBuffer.missingWatches", "WatchCall.postponedEvents",
       "EncodedWatchEvent.earlierRevisions",
     ],
   ]

@@ -44,7 +44,7 @@ extension LuaInterpreter {
       if let generator = state.generator {
         source = generator
       } else {
-        source = SplitMix64(seed: try turn.nextRandomNumber())
+        source = SplitMix64(seed: try scope.nextRandomNumber())
       }
     } catch {
       throw .interrupted(error)

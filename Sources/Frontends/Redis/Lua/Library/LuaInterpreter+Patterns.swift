@@ -155,7 +155,7 @@ extension LuaInterpreter {
     _ line: Int
   ) throws(ExecutionError) -> PatternMatcher.Match? {
     try charge(keys: 1)
-    var matcher = PatternMatcher(subject: subject, pattern: pattern, budget: turn.meter.remaining)
+    var matcher = PatternMatcher(subject: subject, pattern: pattern, budget: scope.meter.remaining)
     let result = Result { () throws(PatternMatcher.Failure) in
       try matcher.firstMatch(from: start, isPlain: isPlain)
     }

@@ -3,7 +3,7 @@ import RoostCodec
 import RoostWire
 
 /// Request IDs, which ensure that a retried write applies at most once.
-extension HTTPTurn {
+extension HTTPScope {
   /// The period in which a client may retry with the same `Idempotency-Key`, in milliseconds.
   private static let retryWindow: Int64 = 45_000
   /// The difference between two wall clocks that a UUIDv7 tolerates, in milliseconds.

@@ -6,7 +6,7 @@ import RoostWire
 ///
 /// The dispatcher charges for every command and its arguments, and the transaction buffer charges
 /// for every store access. A command charges only for work that isn't proportional to those.
-struct RedisTurn: Sendable {
+struct RedisScope: Sendable {
   /// The cost per byte of building an error or status message.
   static let messageByteCost = 16
   /// The cost of a read that a script waits for, including the check of the key's TTL.
@@ -23,7 +23,7 @@ struct RedisTurn: Sendable {
   var newScripts = ScriptCache()
   /// The total cost at which a script yields.
   var yieldCost = 0
-  // Each has at most one element. Optionals would enlarge the turn, which each script moves.
+  // Each has at most one element. Optionals would enlarge the scope, which each script moves.
   var suspendedScripts: [ScriptCommands.Run] = []
   var suspendedExecs: [TransactionCommands.Run] = []
   /// The savepoints of the suspended commands, with the outermost last.

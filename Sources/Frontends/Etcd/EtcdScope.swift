@@ -4,8 +4,8 @@ import RoostWire
 
 /// The context through which a call submits native requests and sends responses.
 ///
-/// A turn borrows the codec's context and output, which are too large to move in and out.
-@safe struct EtcdTurn: ~Copyable {
+/// A scope borrows the codec's context and output, which are too large to move in and out.
+@safe struct EtcdScope: ~Copyable {
   let contextPointer: UnsafeMutablePointer<CodecContext>
   let outputPointer: UnsafeMutablePointer<CodecOutput>
   /// The queued responses of all calls on the connection.
@@ -18,7 +18,7 @@ import RoostWire
   private(set) var isFinished = false
   /// Whether the call's end must be reported to the client, which a unary response already does.
   var needsStatus = true
-  /// The number of response bytes produced in this turn.
+  /// The number of response bytes produced in this scope.
   private(set) var producedByteCount = 0
 
   /// Whether the connection's unsent responses are below their limit.
@@ -35,7 +35,7 @@ import RoostWire
   /// The watches to cancel over the following turns, because there are too many for this one.
   var abandonedWatches: [UInt32] = []
 
-  // SAFETY: `EtcdCalls.withCall` has exclusive access to both values while the turn exists.
+  // SAFETY: `EtcdCalls.withCall` has exclusive access to both values while the scope exists.
   var context: CodecContext {
     unsafeAddress { unsafe UnsafePointer(contextPointer) }
     unsafeMutableAddress { unsafe contextPointer }
@@ -175,7 +175,7 @@ import RoostWire
 
   private static let maxCopiedByteCount = 4 << 10
 
-  /// Takes back this turn's last output if it is short, so that messages can share a frame.
+  /// Takes back this scope's last output if it is short, so that messages can share a frame.
   private mutating func takeShortData() -> [UInt8] {
     guard !usesJSON, producedByteCount > 0, case .data(callID, let data)? = responses.last,
       data.count < Self.maxCopiedByteCount
