@@ -92,7 +92,7 @@ package struct Replica: Sendable {
   package var watches: WatchTable
   /// The time of the last turn that advanced the watches.
   var watchesAdvancedAt = Instant(nanoseconds: 0)
-  package var admission = AdmissionControl()
+  package var policy = RequestPolicy()
   /// The memory that this process may use.
   package var memory = MemoryBudget.unlimited {
     didSet {
@@ -221,7 +221,7 @@ package struct Replica: Sendable {
 
   /// Renews ``waiterBudget`` for a new turn, and fires any Raft timers that are due.
   package mutating func tick(now: Instant) {
-    waiterBudget = WorkBudget(limit: admission.limits.waiterWork)
+    waiterBudget = WorkBudget(limit: policy.limits.waiterWork)
     if now >= consensus.nextDeadline { consensus.tick(now: now, into: &raftEffects) }
   }
 
@@ -389,8 +389,8 @@ package struct Replica: Sendable {
   ///
   /// Also starts a snapshot if one is due.
   ///
-  /// Request admission and Raft's decisions depend on these values, so applying entries updates
-  /// them without waiting for maintenance.
+  /// The checks of new requests and Raft's decisions depend on these values, so applying entries
+  /// updates them without waiting for maintenance.
   private mutating func updateCondition(now: Instant, into effects: inout ReplicaEffects) {
     // A halted leader rejects renewals, so sessions and leases would expire if cluster time kept
     // advancing.

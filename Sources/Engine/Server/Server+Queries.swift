@@ -79,7 +79,9 @@ extension Server {
       ? status(for: client.credential).encoded()
       : statusCollector.result(showingIncarnations: canSeeIncarnations(client.credential))
     // Health checks need the node's status, which is about as large as a connection's allowance.
-    guard client.frameKind == .status || admitReply(of: reply.count, on: id) else { return false }
+    guard client.frameKind == .status || checkMemoryForReply(of: reply.count, on: id) else {
+      return false
+    }
     sendReply(reply.span, to: client)
     updateMemoryUsage(of: id)
     return true
@@ -97,7 +99,7 @@ extension Server {
   private mutating func keepReply(from start: Int, keyCount: Int, on id: ConnectionID) -> Bool {
     let byteCount = effects.replyBytes.count - start
     charge(keyCount * WorkBudget.keyCost + byteCount, to: id)
-    guard admitReply(of: byteCount, on: id) else {
+    guard checkMemoryForReply(of: byteCount, on: id) else {
       effects.replyBytes.removeSubrange(start...)
       effects.replies.removeLast()
       return false
@@ -107,7 +109,7 @@ extension Server {
   }
 
   /// Returns whether there is memory for a reply, and otherwise makes the connection wait for it.
-  private mutating func admitReply(of byteCount: Int, on id: ConnectionID) -> Bool {
+  private mutating func checkMemoryForReply(of byteCount: Int, on id: ConnectionID) -> Bool {
     let isTooLarge = byteCount > memory.limits.allowance && !hasUnrestrictedMemory(id)
     connections[id].flow.didMeasureReply(isTooLarge: isTooLarge)
     return !isTooLarge

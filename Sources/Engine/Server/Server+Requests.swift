@@ -61,7 +61,7 @@ extension Server {
     fromClient id: ConnectionID,
     _ ticket: ClientTicket
   ) throws(WireError) {
-    if let failure = admissionError(of: request, body, ticket, on: id) {
+    if let failure = accessError(of: request, body, ticket, on: id) {
       return sendReply(failure.encoded().span, to: ticket)
     }
     if let header {
@@ -138,7 +138,7 @@ extension Server {
     from member: NodeID,
     on id: ConnectionID
   ) throws(WireError) {
-    guard admitPeerFrame(request, body, from: member, on: id) else { return }
+    guard acceptPeerFrame(request, body, from: member, on: id) else { return }
     metrics.nodeMetrics.recordContact(member, now: now)
     peers.recordContact(member, on: id)
     let ticket = ForwardTicket(member: member, correlationID: request.correlationID)
@@ -147,7 +147,7 @@ extension Server {
       var input = body.extracting(...)
       let message = try Message(decoding: &input)
       try input.expectEnd()
-      guard admit(message, from: member, on: id) else { return }
+      guard accept(message, from: member, on: id) else { return }
       replica.receive(message, from: member, now: now)
       finishBootstrapIfMember()
     case .forward: replica.receiveForward(body, from: ticket, now: now, into: &effects)

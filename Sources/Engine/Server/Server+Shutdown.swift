@@ -29,7 +29,7 @@ extension Server {
           connections.scheduleFlush(id)
         }
         guard isLastBatch else { return }
-      case .rejectNewRequests: replica.admission.beginShutdown()
+      case .rejectNewRequests: replica.policy.beginShutdown()
       case .handOver: handOver()
       case .reportDamagedFiles:
         log(.error, "stopping with damaged files; the next start may need a leader to repair them")

@@ -46,7 +46,7 @@ package struct EtcdCalls: Sendable {
   private static let eventBatchByteCount = 32 << 10
 
   /// Whether a call can take its next request message.
-  enum Admission {
+  enum InputState {
     case ready
     /// The call must first receive a reply or make progress.
     case callIsBusy
@@ -163,7 +163,7 @@ package struct EtcdCalls: Sendable {
   }
 
   /// Returns whether a call can take a message, given whether other calls are ahead of it.
-  func admission(of callID: UInt64, _ method: EtcdMethod, isBehindOthers: Bool) -> Admission {
+  func inputState(of callID: UInt64, _ method: EtcdMethod, isBehindOthers: Bool) -> InputState {
     if method.isClientStreaming, let activeCall = activeCalls[callID],
       activeCall.load.count >= Self.maxRequestsPerCall || activeCall.call.isWritingMessage
     {

@@ -349,9 +349,9 @@ package struct EtcdCodec: ConnectionCodec {
     guard connection.pendingByteCount(on: arrival.stream) == 0 else { return false }
     let callID = UInt64(arrival.stream)
     let isBehindOthers = !arrival.isFirstInLine && !waitingStreams.isEmpty
-    let admission = calls.admission(of: callID, method, isBehindOthers: isBehindOthers)
-    if admission == .connectionIsBusy { waitingStreams.insert(callID) }
-    return admission == .ready
+    let state = calls.inputState(of: callID, method, isBehindOthers: isBehindOthers)
+    if state == .connectionIsBusy { waitingStreams.insert(callID) }
+    return state == .ready
   }
 
   private mutating func discardBuffer(_ stream: UInt32) {

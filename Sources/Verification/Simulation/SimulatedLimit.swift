@@ -193,7 +193,7 @@ extension SimulationPlan {
   }
 
   func applyLimits(to replica: inout Replica) {
-    replica.admission.limits = clientLimits
+    replica.policy.limits = clientLimits
     for (name, path, _) in SimulatedLimit.replicaLimits where replicaLimits[limit: name] > 0 {
       replica[keyPath: path] = replicaLimits[limit: name]
     }

@@ -116,7 +116,7 @@ import Testing
       node.driver.receive(GRPCFrames.calls(.lock, message), on: id)
       node.wait(seconds: 1)
     }
-    node.driver.server.replica.admission.beginShutdown()
+    node.driver.server.replica.policy.beginShutdown()
     node.driver.server.context.node.isStopping = true
     node.driver.receive(GRPCFrames.calls(.put, message), on: ids[2])
     node.settle()

@@ -172,7 +172,7 @@ extension Replica {
       let limit = UInt64(Request.byteLimit)
       return respond(.member(ticket), Failure(.tooLarge, detail: limit), into: &effects)
     }
-    guard !admission.isStopping else {
+    guard !policy.isStopping else {
       return respond(.member(ticket), Failure(.shuttingDown), into: &effects)
     }
     guard consensus.isLeader else {
@@ -214,7 +214,7 @@ extension Replica {
   }
 
   /// The error for all new client requests, or `nil` if the node is serving.
-  var rejection: ErrorCode? { admission.rejection ?? stateError }
+  var rejection: ErrorCode? { policy.rejection ?? stateError }
 
   /// The reason that the state can't serve clients, or `nil` if it can.
   var stateError: ErrorCode? {

@@ -119,8 +119,8 @@ extension Replica {
     watchesAdvancedAt = max(watchesAdvancedAt, now)
     watches.advance(
       on: state,
-      steps: isFirstCallInTurn ? admission.limits.catchUpSteps : 0,
-      syncedSteps: isFirstCallInTurn ? admission.limits.watchDeliverySteps : 0,
+      steps: isFirstCallInTurn ? policy.limits.catchUpSteps : 0,
+      syncedSteps: isFirstCallInTurn ? policy.limits.watchDeliverySteps : 0,
       into: &effects.events.watches
     )
   }

@@ -4,7 +4,7 @@ import RoostWire
 
 /// Checks the passwords of waiting connections, one at a time and in slices of any size.
 ///
-/// Client origins take turns. Each wrong password delays its origin, never its user, whom a
+/// Origins are served round-robin. Each wrong password delays its origin, never its user, whom a
 /// stranger could otherwise lock out. A right password is remembered, so a fleet of clients costs
 /// one derivation. A client that gets no quick answer therefore knows that its guess was wrong, so
 /// the guess counts even if the client leaves.

@@ -32,7 +32,7 @@ extension Server {
 
   /// Returns an error if the client exposed a token, isn't authenticated, or exceeded its rate
   /// limit, or `nil` otherwise.
-  mutating func admissionError(
+  mutating func accessError(
     of request: CodecRequest,
     _ body: borrowing Span<UInt8>,
     _ client: ClientTicket,

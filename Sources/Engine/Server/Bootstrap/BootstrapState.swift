@@ -88,7 +88,7 @@ extension Server {
         """
       )
     }
-    replica.admission.isBootstrapping = true
+    replica.policy.isBootstrapping = true
     log(.info, "waiting for all initial members (\(settings.peers.count)) before bootstrapping")
     guard isWaitingFounder else { return }
     let identity = ClusterIdentity(random: &context.random)
@@ -113,7 +113,7 @@ extension Server {
     let client = bootstrap?.forwardedRequest?.client
     bootstrap = nil
     hasBootstrapState = false
-    replica.admission.isBootstrapping = false
+    replica.policy.isBootstrapping = false
     log(.info, "the cluster's identity is \(identity)")
     if let client { sendReply(existingClusterReply.encoded().span, to: client) }
     for id in connections.memberIDs where hasConnection(id) {
@@ -200,7 +200,7 @@ extension Server {
     bootstrap?.record(notice, from: member, until: deadline)
     guard notice.hasData else { return advanceUnrequestedAttempt() }
     guard notice.receiverIncarnation != replica.consensus.incarnation else { return }
-    replica.admission.isBootstrapping = false
+    replica.policy.isBootstrapping = false
     guard hadLostDisk == false, bootstrap?.hasLostDisk == true else { return }
     log(
       .error,

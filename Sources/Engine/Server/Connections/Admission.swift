@@ -1,7 +1,8 @@
 import RoostBase
 import RoostWire
 
-/// The lifecycle of a connection, which determines who its peer is and who pays for it.
+/// A connection's progress toward being accepted as a member's or a user's, which determines its
+/// timeout and who pays for it.
 ///
 /// `Docs/ARCHITECTURE.md` has a diagram of the states.
 struct Admission: Sendable {

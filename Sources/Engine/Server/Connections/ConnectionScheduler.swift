@@ -107,7 +107,7 @@ struct ConnectionScheduler: Sendable {
     spent += Self.closeCost
   }
 
-  /// Dequeues a newcomer that is read out of turn, which leaves less time to close connections.
+  /// Dequeues a newcomer that is read out of order, which leaves less time to close connections.
   mutating func didGrantLastRead(to id: ConnectionID, from origin: ClientOrigin) {
     newcomers.remove(id, from: origin)
     closingWork += 2 * Self.closeCost
@@ -209,8 +209,8 @@ struct ConnectionScheduler: Sendable {
 
 /// The connections that are waiting for the node to start their handshakes.
 ///
-/// Origins take turns, so that a flood from some doesn't keep out the others. The newest connection
-/// of an origin goes first, because in a backlog the oldest are about to give up.
+/// Origins are served round-robin, so that a flood from some doesn't keep out the others. The newest
+/// connection of an origin goes first, because in a backlog the oldest are about to give up.
 private struct NewcomerQueue: Sendable {
   private var stacks: [ClientOrigin: ConnectionList] = [:]
   private var origins = FIFOQueue<ClientOrigin>()

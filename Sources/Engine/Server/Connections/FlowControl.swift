@@ -148,7 +148,7 @@ struct FlowControl: Sendable {
     needsResume || conditions.mayResume
   }
 
-  /// Records that the connection has had its turn, or has nothing to do in one.
+  /// Records that the connection has been served, or had nothing to do.
   mutating func didLeaveQueue() {
     isScheduled = false
     guard case .onLoan(var loan) = memory else { return }

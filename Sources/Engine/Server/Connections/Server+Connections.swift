@@ -131,9 +131,9 @@ extension Server {
   /// connection count is below `limit`.
   ///
   /// This keeps a flood of idle connections from locking out clients that handshake promptly.
-  mutating func evictPendingHandshakes(below limit: Int, for newcomer: ConnectionID? = nil) {
+  mutating func evictPendingHandshakes(below limit: Int, sparing spared: ConnectionID? = nil) {
     while connections.count >= limit, let oldest = connections.pendingHandshakes.first,
-      oldest != newcomer
+      oldest != spared
     {
       metrics.increment(\.timedOutConnections)
       close(oldest)

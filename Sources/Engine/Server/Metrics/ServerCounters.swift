@@ -65,7 +65,7 @@ extension Server {
       }
     }
     if bootstrap?.hasLostDisk == true { status[.fault] = UInt64(MemberFault.lostData.rawValue) }
-    if replica.admission.isBootstrapping { status[.isBootstrapping] = 1 }
+    if replica.policy.isBootstrapping { status[.isBootstrapping] = 1 }
     if acceptsPlaintextPeersDespiteAuth { status[.acceptsPlaintextPeers] = 1 }
     status[.watches] = UInt64(replica.watchCount)
     connections.report(into: &status)

@@ -253,7 +253,7 @@ extension Server {
   // MARK: Frames
 
   /// Returns whether to handle a peer's frame, and replies with an error to a refused forward.
-  mutating func admitPeerFrame(
+  mutating func acceptPeerFrame(
     _ request: CodecRequest,
     _ body: borrowing Span<UInt8>,
     from member: NodeID,

@@ -10,7 +10,7 @@ import RoostWire
 /// notice to its peers periodically, which lets the leader report and replace it.
 extension Server {
   /// Returns whether to pass a message to Raft, and notifies a sender that may have been replaced.
-  mutating func admit(_ message: Message, from member: NodeID, on id: ConnectionID) -> Bool {
+  mutating func accept(_ message: Message, from member: NodeID, on id: ConnectionID) -> Bool {
     if hasBootstrapState, let bootstrap { return bootstrap.accepts(message, from: member) }
     // If a leader has an unexpected incarnation, this node's membership is usually the stale one.
     if message.leaderCommit == nil, isUnexpected(message.incarnation, of: member) {

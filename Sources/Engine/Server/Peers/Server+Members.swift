@@ -122,7 +122,7 @@ extension Server {
   /// Some capacity is reserved for members so that clients can't lock them out.
   mutating func reserveClientCapacity(for id: ConnectionID) -> Bool {
     let limit = settings.connectionLimit - reservedPeerConnections
-    evictPendingHandshakes(below: limit + 1, for: id)
+    evictPendingHandshakes(below: limit + 1, sparing: id)
     guard connections.count <= limit else { return false }
     // With auth enabled, the client stays a stranger until it logs in.
     return context.gate.isValid != nil || isMissingCertificate(id)

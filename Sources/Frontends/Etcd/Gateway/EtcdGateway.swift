@@ -70,7 +70,7 @@ struct EtcdGateway: HTTPExchange {
   }
 
   private var canDeliverMessage: Bool {
-    !messages.isEmpty && calls.admission(of: callID, method, isBehindOthers: false) == .ready
+    !messages.isEmpty && calls.inputState(of: callID, method, isBehindOthers: false) == .ready
   }
 
   /// Returns the authentication that a path under `/v3/` needs.

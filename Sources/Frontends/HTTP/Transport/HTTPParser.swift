@@ -21,7 +21,7 @@ struct HTTPParser: Sendable {
 
   private enum State: Sendable {
     case head
-    case admission
+    case awaitingGate
     case body(remaining: Int)
     case chunkSize
     case chunk(remaining: Int)
@@ -66,7 +66,7 @@ struct HTTPParser: Sendable {
         budget.charge(requests: 1)
         budget.charge(steps: offset - start)
         return .head(request.head)
-      case .admission: return nil
+      case .awaitingGate: return nil
       case .body(let remaining):
         let count = readBodyBytes(remaining, from: input, &offset)
         state = count == remaining ? .end : .body(remaining: remaining - count)
@@ -132,7 +132,7 @@ struct HTTPParser: Sendable {
     headByteCount = end - offset
     offset = end + 4
     request.head = head
-    state = .admission
+    state = .awaitingGate
     return true
   }
 

@@ -32,7 +32,7 @@ extension ClusterChecker {
     if failure?.code == .alreadyAcknowledged {
       return Finding(kind: "reply discarded", text: "\(call), but the client never acknowledged it")
     }
-    let isRejection = Self.isNodeFailure(bytes) || Self.isAdmissionFailure(bytes)
+    let isRejection = Self.isNodeFailure(bytes) || Self.isRefusal(bytes)
     guard let execution else {
       // A request isn't sent if its client can't open a session.
       let lacksSession = failure?.code == .tooManySessions && call.identity == nil
@@ -139,7 +139,7 @@ extension ClusterChecker {
   }
 
   /// Returns whether the request wasn't admitted or its cached reply is no longer available.
-  static func isAdmissionFailure(_ bytes: [UInt8]) -> Bool {
+  static func isRefusal(_ bytes: [UInt8]) -> Bool {
     guard let failure = try? Failure(decodingAll: bytes) else { return false }
     switch failure.code {
     case .alreadyAcknowledged, .oneShotExpired, .sessionExpired, .windowExceeded, .storedReplyLimit,

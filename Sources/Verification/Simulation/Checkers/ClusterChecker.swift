@@ -422,7 +422,7 @@ struct ClusterChecker {
     if case .lock(.waiting) = try? Reply(decodingAll: reply) { true } else { false }
   }
 
-  /// Returns whether a retry was rejected at admission instead of receiving the cached reply.
+  /// Returns whether a retry was refused instead of receiving the cached reply.
   private static func rejectsRetry(_ reply: [UInt8]) -> Bool {
     (try? Reply(decodingAll: reply)).map(isNotAdmitted) ?? false
   }

@@ -265,7 +265,7 @@ extension SimulatedCluster {
   private func registerCall(_ call: RecordedCall) -> RegisterCall? {
     guard let action = call.registerAction else { return nil }
     if case .replied(let bytes) = call.result, let reply = call.reply,
-      !ClusterChecker.isAdmissionFailure(bytes)
+      !ClusterChecker.isRefusal(bytes)
     {
       guard let outcome = reply.registerOutcome else { return nil }
       return RegisterCall(

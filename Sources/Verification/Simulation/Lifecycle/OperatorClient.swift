@@ -89,7 +89,7 @@ final class OperatorClient {
     var deadline = start + Self.retryTimeout
     while cluster.report.passed, cluster.now < deadline {
       if let bytes = call(.command(command)), !ClusterChecker.isNodeFailure(bytes) {
-        if !ClusterChecker.isAdmissionFailure(bytes) { return try? Reply(decodingAll: bytes) }
+        if !ClusterChecker.isRefusal(bytes) { return try? Reply(decodingAll: bytes) }
         // The workload can fill a small reply cache with entries that outlive the retry timeout.
         // The rejection comes from the replicated state, so the cluster is available.
         if (try? Failure(decodingAll: bytes))?.code == .overloaded,

@@ -2,7 +2,7 @@ import RoostWire
 
 /// Tracks the operational conditions that make a replica reject client work, such as shutdown
 /// and bootstrap.
-package struct AdmissionControl: Sendable {
+package struct RequestPolicy: Sendable {
   package var limits = ReplicaLimits()
   /// Whether the cluster is still bootstrapping and can't serve requests yet.
   package var isBootstrapping = false
