@@ -241,7 +241,7 @@ package struct CodecTestServer {
   }
 
   private mutating func execute(_ request: CodecRequest, _ body: [UInt8]) -> [UInt8]? {
-    if let offset = Request.commandOffset(in: body.span),
+    if let offset = RequestLayout.commandOffset(in: body.span),
       let code = CommandKind(rawValue: body[offset]).flatMap({ failures[$0] })
     {
       return Failure(code).encoded()

@@ -34,7 +34,7 @@ extension ReplicatedState {
     let firstChange = keyspace.changes.nextPosition
     defer { if locks.claimWaiterCount > 0 { offerKeys(createdFrom: firstChange, into: &output) } }
     do throws(WireError) {
-      if try putFastPath(bytes, by: caller.principal, into: &output.replyBytes) { return }
+      if putFastPath(bytes, by: caller.principal, into: &output.replyBytes) { return }
       // Decoding and authorizing take an allocation or a lookup for every few bytes, except in
       // large values. Only a transaction can have many such fields.
       let isTransaction = kind(of: bytes)?.traits.cost == .transaction
@@ -76,26 +76,28 @@ extension ReplicatedState {
     _ input: Span<UInt8>,
     by principal: Principal,
     into output: inout [UInt8]
-  ) throws(WireError) -> Bool {
-    guard input.count >= 4, input[0] == 1, input[1] == 0, locks.bindings.count == 0,
+  ) -> Bool {
+    guard KeyCommandLayout.isPut(input), KeyCommandLayout.flags(of: input) == 0 else {
+      return false
+    }
+    guard locks.bindings.count == 0,
       !settings.hasNoSpaceAlarm,
       storageUsage &+ 2 &* UInt64(input.count) &+ 256 < settings.quota &- storageReserve
     else { return false }
-    let keyLength = Int(input[2]) | Int(input[3]) << 8
-    guard (1...CommandLimits.keyByteCount).contains(keyLength), input.count >= keyLength + 8 else {
-      return false
-    }
+    guard let keyRange = KeyCommandLayout.keyRange(in: input),
+      (1...CommandLimits.keyByteCount).contains(keyRange.count)
+    else { return false }
+    let key = input.extracting(keyRange)
     if !principal.isUnrestricted {
       guard let userIndex = principal.userIndex else { return false }
-      guard users.canWrite(userIndex, input.extracting(4..<(4 + keyLength))) else { return false }
+      guard users.canWrite(userIndex, key) else { return false }
     }
-    var value = input.extracting(droppingFirst: 4 + keyLength)
-    let valueLength = Int(try value.read(UInt32.self))
-    guard valueLength <= CommandLimits.valueByteCount, valueLength == value.count else {
-      return false
-    }
+    var value = input.extracting(droppingFirst: keyRange.upperBound)
+    guard let valueLength = try? value.read(UInt32.self), valueLength == value.count,
+      value.count <= CommandLimits.valueByteCount
+    else { return false }
     keyspace.begin(at: time.rawValue)
-    let result = keyspace.put(input.extracting(4..<(4 + keyLength)), value, lease: 0)
+    let result = keyspace.put(key, value, lease: 0)
     if result.previousLease == 0 { keyspace.commit() } else { commit() }
     result.encode(into: &output)
     return true

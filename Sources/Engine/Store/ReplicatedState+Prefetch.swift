@@ -36,16 +36,15 @@ extension ReplicatedState {
     keyspace.prefetch(keys, count: count, in: bytes)
   }
 
-  /// Returns the byte range of the key, or `nil` if the request doesn't look like a session's put.
-  private static func putKeyRange(in payload: [UInt8], _ request: Range<Int>) -> Range<Int>? {
-    guard request.count > 28 else { return nil }
-    var commandStart = request.lowerBound + 24
-    if payload[commandStart] == Request.credentialTag {
-      commandStart += Request.credentialByteCount
-    }
-    guard request.upperBound - commandStart > 4, payload[commandStart] == 1 else { return nil }
-    let byteCount = Int(payload[commandStart + 2]) | Int(payload[commandStart + 3]) << 8
-    guard byteCount > 0, commandStart + 4 + byteCount <= request.upperBound else { return nil }
-    return (commandStart + 4)..<(commandStart + 4 + byteCount)
+  /// Returns the position of a request's key in its batch, or `nil` if it doesn't look like a put.
+  private static func putKeyRange(in payload: [UInt8], _ range: Range<Int>) -> Range<Int>? {
+    let request = payload.span.extracting(range)
+    guard let offset = RequestLayout.commandOffset(in: request) else { return nil }
+    let command = request.extracting(droppingFirst: offset)
+    guard KeyCommandLayout.isPut(command), let key = KeyCommandLayout.keyRange(in: command),
+      !key.isEmpty
+    else { return nil }
+    let start = range.lowerBound + offset
+    return (start + key.lowerBound)..<(start + key.upperBound)
   }
 }

@@ -42,7 +42,7 @@ import Testing
     var logged: [UInt8] = []
     Request.append(request.encoded().span, of: Credential(token: "anna"), to: &logged)
     let credential = Request.credential(in: logged.span)
-    let offset = Request.commandOffset(in: logged.span)
+    let offset = RequestLayout.commandOffset(in: logged.span)
     #expect(credential == Credential(token: "anna") && offset == logged.count - 1)
   }
 

@@ -18,7 +18,8 @@ import Testing
     let identity =
       session.map { RequestIdentity.session($0, SequenceNumber(1), firstIncomplete: .zero) }
       ?? .oneShot(OneShotID(high: 1, low: 1), expiry: ClusterTime(0))
-    let request = identity.encoded() + [Request.credentialTag] + anna.encoded() + command.encoded()
+    let request =
+      identity.encoded() + [RequestLayout.credentialTag] + anna.encoded() + command.encoded()
     return String(decoding: driver.state.denial(of: request.span).bytes, as: UTF8.self)
   }
 

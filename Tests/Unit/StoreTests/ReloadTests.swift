@@ -87,7 +87,7 @@ import Testing
       let batch = workload.batch()
       var payload: [UInt8] = []
       for (request, credential) in batch {
-        let sender = credential == .none ? [] : [Request.credentialTag] + credential.encoded()
+        let sender = credential == .none ? [] : [RequestLayout.credentialTag] + credential.encoded()
         payload.append(prefixed: request.identity.encoded() + sender + request.command.encoded())
       }
       copy.estimatedTime = ClusterTime(workload.time + random.below(5_000_000_000))

@@ -8,7 +8,7 @@ import Testing
   @Test func rejectsEmptyAndOversizedRequests() throws {
     var driver = Driver()
     let identity = requestID(try driver.openSession(), 0).encoded()
-    let limit = Request.byteLimit + Request.credentialByteCount
+    let limit = Request.byteLimit + RequestLayout.credentialByteCount
     let codes = try [identity.count, limit, limit + 1].map { byteCount in
       var payload: [UInt8] = []
       payload.append(prefixed: identity + [UInt8](repeating: 0, count: byteCount - identity.count))

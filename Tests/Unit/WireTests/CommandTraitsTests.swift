@@ -79,6 +79,38 @@ import Testing
     #expect(!header([CommandKind.renewLeases.rawValue] + padding).isSmallRenewal)
   }
 
+  @Test func layoutsAgreeWithEncoders() throws {
+    let key = [UInt8](repeating: 97, count: 300)
+    var options = WriteOptions()
+    options.wantsPrevious = true
+    let rows: [(operation: Operation, isPut: Bool, flags: UInt8, isAppend: Bool)] = [
+      (.put(Put(key: key, value: [3])), true, 0, false),
+      (.put(Put(key: key, value: [], options: options)), true, options.flags, false),
+      (.delete(Delete(key: key)), false, 0, false),
+      (.update(Update(key: key, .add(3))), false, 0, false),
+      (.update(Update(key: key, .append([1]))), false, 0, true),
+    ]
+    for row in rows {
+      let bytes = Command.operation(row.operation).encoded()
+      let position = KeyCommandLayout.keyRange(in: bytes.span)
+      let range = try #require(position)
+      let isPut = KeyCommandLayout.isPut(bytes.span)
+      let isAppend = !isPut && KeyCommandLayout.isAppend(bytes.span)
+      let flags = KeyCommandLayout.flags(of: bytes.span)
+      let truncated = KeyCommandLayout.keyRange(
+        in: bytes.span.extracting(..<(range.upperBound - 1))
+      )
+      #expect(Array(bytes[range]) == key && truncated == nil)
+      #expect((isPut, flags, isAppend) == (row.isPut, row.flags, row.isAppend))
+    }
+    let ids = [0, 7].map { OneShotID(high: 1, low: 2, fingerprint: $0) }
+    for identity in ids.map({ RequestIdentity.oneShot($0, expiry: .zero) }) + [.node] {
+      let bytes = Request(identity, .keepAlive).encoded()
+      let offset = RequestLayout.commandOffset(in: bytes.span)
+      #expect(offset == identity.encoded().count)
+    }
+  }
+
   @Test func truncatedRequestIsFreeAndUnknownCommandIsExpensive() {
     let truncated = header([])
     let unknown = header([255, 0])

@@ -157,9 +157,12 @@ package struct WriteOptions: Hashable, Sendable {
     self.condition = condition
   }
 
+  /// The bit of ``flags`` for ``wantsPrevious``.
+  static let wantsPreviousFlag: UInt8 = 1
+
   /// The flags byte, which precedes the key in the encoding.
   package var flags: UInt8 {
-    var flags: UInt8 = wantsPrevious ? 1 : 0
+    var flags = wantsPrevious ? Self.wantsPreviousFlag : 0
     switch lifetime {
     case .unbounded: break
     case .lease: flags |= 2

@@ -89,6 +89,47 @@ extension Operation: WireCodable {
   }
 }
 
+/// Finds the fields of an encoded ``Put``, ``Delete``, or ``Update`` without decoding it.
+///
+///     offset  size  field
+///     0       1     kind
+///     1       1     flags       see ``WriteOptions``
+///     2       2     key length
+///     4       n     key
+///     4+n     ...   a put's value or an update's change, and then the options
+@usableFromInline package enum KeyCommandLayout {
+  /// The raw value of ``CommandKind/put``, which other modules couldn't inline.
+  @inlinable static var putKind: UInt8 { 1 }
+  @inlinable static var flagsOffset: Int { 1 }
+  @inlinable static var keyLengthOffset: Int { 2 }
+  @inlinable static var keyOffset: Int { 4 }
+  /// The first byte of an update's change if it appends.
+  fileprivate static let appendTag: UInt8 = 3
+
+  @inlinable package static func isPut(_ command: borrowing Span<UInt8>) -> Bool {
+    !command.isEmpty && command[0] == putKind
+  }
+
+  /// Returns the command's flags, or 0 if it is truncated.
+  @inlinable package static func flags(of command: borrowing Span<UInt8>) -> UInt8 {
+    command.count > flagsOffset ? command[flagsOffset] : 0
+  }
+
+  /// Returns the position of the key, or `nil` if the command is truncated.
+  @inlinable @inline(__always)
+  package static func keyRange(in command: borrowing Span<UInt8>) -> Range<Int>? {
+    guard command.count >= keyOffset else { return nil }
+    let length = Int(command[keyLengthOffset]) | Int(command[keyLengthOffset + 1]) << 8
+    return keyOffset + length <= command.count ? keyOffset..<(keyOffset + length) : nil
+  }
+
+  /// Returns whether an update appends to its key's value.
+  package static func isAppend(_ update: borrowing Span<UInt8>) -> Bool {
+    guard let end = keyRange(in: update)?.upperBound else { return false }
+    return end < update.count && update[end] == appendTag
+  }
+}
+
 extension Put: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let flags = try input.read(UInt8.self)
@@ -162,7 +203,7 @@ extension Update: WireCodable {
     case 0: change = .add(try input.read())
     case 1: change = .min(try input.read())
     case 2: change = .max(try input.read())
-    case 3: change = .append(try input.readValue())
+    case KeyCommandLayout.appendTag: change = .append(try input.readValue())
     case 4:
       let cost = try input.read(Int64.self)
       let limit = try input.read(Int64.self)
@@ -181,7 +222,7 @@ extension Update: WireCodable {
     case .min(let operand): output.append(1, littleEndian: operand)
     case .max(let operand): output.append(2, littleEndian: operand)
     case .append(let bytes):
-      output.append(3)
+      output.append(KeyCommandLayout.appendTag)
       output.append(prefixed: bytes)
     case .reserve(let cost, let limit):
       output.append(4)

@@ -105,7 +105,7 @@ extension WriteOptions {
   /// Decodes the optional fields selected by `flags`.
   package init(flags: UInt8, decoding input: inout Span<UInt8>) throws(WireError) {
     guard flags & 0xC0 == 0 else { throw .invalid("write flags") }
-    wantsPrevious = flags & 1 != 0
+    wantsPrevious = flags & Self.wantsPreviousFlag != 0
     switch flags & 14 {
     case 0: lifetime = .unbounded
     case 2: lifetime = .lease(try input.read())

@@ -34,7 +34,7 @@ extension MachineCommand {
   /// Extracts the command from an encoded request, or returns `nil` if the request is malformed or
   /// holds another kind of command.
   package init?(inRequest request: borrowing Span<UInt8>, with features: Features) {
-    guard let offset = Request.commandOffset(in: request),
+    guard let offset = RequestLayout.commandOffset(in: request),
       features.kind(request[offset])?.runsMachine == true
     else { return nil }
     var input = request.extracting(droppingFirst: offset + 1)

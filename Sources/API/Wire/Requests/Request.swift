@@ -87,7 +87,7 @@ extension RequestIdentity: WireCodable {
     }
     let expiry = try input.read(UInt64.self)
     var fingerprint: UInt64 = 0
-    if !input.isEmpty, input[0] == Request.fingerprintTag {
+    if !input.isEmpty, input[0] == RequestLayout.fingerprintTag {
       input = input.extracting(droppingFirst: 1)
       fingerprint = try input.read()
       guard fingerprint != 0 else { throw .invalid("request fingerprint") }
@@ -108,7 +108,7 @@ extension RequestIdentity: WireCodable {
       output.append(littleEndian: id.low)
       expiry.encode(into: &output)
       guard id.fingerprint != 0 else { return }
-      output.append(Request.fingerprintTag)
+      output.append(RequestLayout.fingerprintTag)
       output.append(littleEndian: id.fingerprint)
     }
   }
@@ -141,12 +141,6 @@ extension RequestIdentity: WireCodable {
 package struct Request: Hashable, Sendable {
   /// The maximum request size in bytes: the largest value plus 64 KiB for other fields.
   package static let byteLimit = CommandLimits.valueByteCount + 64 << 10
-  /// The tag byte that appears in place of the command kind when a fingerprint follows.
-  @inlinable package static var fingerprintTag: UInt8 { 95 }
-  /// The tag byte that appears in place of the command kind when a ``Credential`` follows.
-  package static let credentialTag: UInt8 = 96
-  /// The combined size of the tag byte and the credential.
-  package static let credentialByteCount = 1 + Credential.byteCount
 
   package let identity: RequestIdentity
   package let command: Command
@@ -172,50 +166,69 @@ extension Request: WireCodable {
   }
 }
 
-extension Request {
-  /// Returns the size in bytes of the request ID at the start of an encoded request, or `nil` if no
-  /// bytes follow the ID.
-  @inlinable
+/// Finds the parts of an encoded ``Request`` without decoding it.
+@usableFromInline package enum RequestLayout {
+  /// The size of a request ID that has a session.
+  @inlinable package static var sessionIdentityByteCount: Int { 24 }
+  /// The size of a request ID that has neither a session nor a fingerprint.
+  @inlinable static var oneShotIdentityByteCount: Int { 32 }
+  /// The combined size of the tag byte and the fingerprint.
+  @inlinable static var fingerprintByteCount: Int { 9 }
+  /// The tag byte that appears in place of the command kind when a fingerprint follows.
+  @inlinable package static var fingerprintTag: UInt8 { 95 }
+  /// The tag byte that appears in place of the command kind when a ``Credential`` follows.
+  @inlinable package static var credentialTag: UInt8 { 96 }
+  /// The combined size of the tag byte and the credential.
+  @usableFromInline package static let credentialByteCount = 1 + Credential.byteCount
+
+  /// Returns the size of the request ID, or `nil` if no bytes follow it.
+  @inlinable @inline(__always)
   package static func identityByteCount(in request: borrowing Span<UInt8>) -> Int? {
-    guard request.count > 24 else { return nil }
-    for offset in 0..<8 where request[offset] != 0 { return 24 }
-    guard request.count > 32 else { return nil }
-    guard request[32] == fingerprintTag else { return 32 }
-    return request.count > 41 ? 41 : nil
+    guard request.count > sessionIdentityByteCount else { return nil }
+    // The first field is the session, which is nonzero if there is one.
+    for offset in 0..<8 where request[offset] != 0 { return sessionIdentityByteCount }
+    let end = oneShotIdentityByteCount
+    guard request.count > end else { return nil }
+    guard request[end] == fingerprintTag else { return end }
+    return request.count > end + fingerprintByteCount ? end + fingerprintByteCount : nil
   }
 
+  /// Returns the offset of the command, or `nil` if the request is truncated.
+  ///
+  /// The command follows the request ID and the optional credential.
+  @inlinable @inline(__always)
+  package static func commandOffset(in request: borrowing Span<UInt8>) -> Int? {
+    guard let offset = identityByteCount(in: request) else { return nil }
+    guard request[offset] == credentialTag else { return offset }
+    return request.count > offset + credentialByteCount ? offset + credentialByteCount : nil
+  }
+}
+
+extension Request {
   /// Appends a client request with its credential inserted, ready to be forwarded or proposed.
   package static func append(
     _ request: borrowing Span<UInt8>,
     of credential: Credential,
     to output: inout [UInt8]
   ) {
-    guard credential != .none, let offset = identityByteCount(in: request) else {
+    guard credential != .none, let offset = RequestLayout.identityByteCount(in: request) else {
       return output.append(contentsOf: request)
     }
     output.append(contentsOf: request.extracting(first: offset))
-    output.append(credentialTag)
+    output.append(RequestLayout.credentialTag)
     credential.encode(into: &output)
     output.append(contentsOf: request.extracting(droppingFirst: offset))
   }
 
   /// Returns the credential that a forwarding node added to a request, if any.
   package static func credential(in request: borrowing Span<UInt8>) -> Credential? {
-    guard let offset = identityByteCount(in: request), request[offset] == credentialTag else {
+    guard let offset = RequestLayout.identityByteCount(in: request),
+      request[offset] == RequestLayout.credentialTag
+    else {
       return nil
     }
     var input = request.extracting(droppingFirst: offset + 1)
     return try? Credential(decoding: &input)
-  }
-
-  /// Returns the offset of the command in an encoded request, or `nil` if the request is truncated.
-  ///
-  /// The command follows the request ID and the optional credential.
-  @inlinable
-  package static func commandOffset(in request: borrowing Span<UInt8>) -> Int? {
-    guard let offset = identityByteCount(in: request) else { return nil }
-    guard request[offset] == credentialTag else { return offset }
-    return request.count > offset + credentialByteCount ? offset + credentialByteCount : nil
   }
 }
 

@@ -17,7 +17,7 @@ package struct RequestHeader: Sendable {
   package private(set) var worstCaseWork = 0
 
   package init(_ request: borrowing Span<UInt8>) {
-    commandOffset = Request.commandOffset(in: request)
+    commandOffset = RequestLayout.commandOffset(in: request)
     guard let offset = commandOffset else { return }
     kind = CommandKind(rawValue: request[offset])
     if let kind { traits = kind.traits }
@@ -27,9 +27,9 @@ package struct RequestHeader: Sendable {
     // A renewal can name thousands of leases.
     case .low: worstCaseWork = traits.isRenewal ? 256 * request.count : 0
     case .singleKey:
-      // The lowest flag asks for the previous value.
-      mayBeExpensive = hasBody && request[offset + 1] & 1 != 0
-      let copiesValue = mayBeExpensive || kind == .update && Self.isAppend(request, at: offset)
+      let command = request.extracting(droppingFirst: offset)
+      mayBeExpensive = KeyCommandLayout.flags(of: command) & WriteOptions.wantsPreviousFlag != 0
+      let copiesValue = mayBeExpensive || kind == .update && KeyCommandLayout.isAppend(command)
       worstCaseWork = copiesValue ? 1 << 21 : 0
     case .lock: worstCaseWork = 1 << 17
     case .machine:
@@ -58,12 +58,5 @@ package struct RequestHeader: Sendable {
     let command = try? Command(decodingAll: request.extracting(droppingFirst: commandOffset))
     guard case .operation(let operation)? = command else { return true }
     return operation.mayGrowStore
-  }
-
-  /// Returns whether the update at `offset` is an append (change 3), which copies the whole value.
-  private static func isAppend(_ request: borrowing Span<UInt8>, at offset: Int) -> Bool {
-    guard request.count > offset + 4 else { return false }
-    let change = offset + 4 + (Int(request[offset + 2]) | Int(request[offset + 3]) << 8)
-    return change < request.count && request[change] == 3
   }
 }

@@ -322,7 +322,8 @@ package struct OpenBatch: Sendable {
     _ request: borrowing Span<UInt8>,
     of user: UInt64
   ) -> Bool {
-    let freeByteCount = maxByteCount - byteCount - (4 + Request.credentialByteCount + request.count)
+    let freeByteCount =
+      maxByteCount - byteCount - (4 + RequestLayout.credentialByteCount + request.count)
     return isEmpty || freeByteCount >= 0 && (user == 0 || isWithinShare(user))
       || isUrgent(header, from: user)
   }
@@ -361,7 +362,8 @@ package struct OpenBatch: Sendable {
     let credential = sender.credential
     let user = sender.user
     let work = header.worstCaseWork
-    let encodedSize = 4 + request.count + (credential == .none ? 0 : Request.credentialByteCount)
+    let encodedSize =
+      4 + request.count + (credential == .none ? 0 : RequestLayout.credentialByteCount)
     defer { byteCount += encodedSize }
     if isUrgent(header, from: user) {
       skipped.byteCount += encodedSize

@@ -126,7 +126,9 @@ extension Replica {
       return respond(.client(client), Failure(.tooLarge, detail: limit), into: &effects)
     }
     // Only the server may attach a credential. Otherwise, a client could forge one.
-    if let offset = Request.identityByteCount(in: bytes), bytes[offset] == Request.credentialTag {
+    if let offset = RequestLayout.identityByteCount(in: bytes),
+      bytes[offset] == RequestLayout.credentialTag
+    {
       return respond(.client(client), Failure(.malformed), into: &effects)
     }
     if electionHold.holdsWrites(hasLeader: hasUsableLeader), rejection == nil {
@@ -150,7 +152,7 @@ extension Replica {
       let isLarge = bytes.count >= Consensus.largeTransferByteCount
       let ticket = forwards.add(client, to: leader, until: expiry, isLarge: isLarge)
       var payload: [UInt8] = []
-      payload.reserveCapacity(bytes.count + Request.credentialByteCount)
+      payload.reserveCapacity(bytes.count + RequestLayout.credentialByteCount)
       Request.append(bytes, of: client.credential, to: &payload)
       effects.forwards.append(Forward(ticket: ticket, isReply: false, bytes: payload))
     } else {
@@ -168,7 +170,7 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) {
-    guard bytes.count <= Request.byteLimit + Request.credentialByteCount else {
+    guard bytes.count <= Request.byteLimit + RequestLayout.credentialByteCount else {
       let limit = UInt64(Request.byteLimit)
       return respond(.member(ticket), Failure(.tooLarge, detail: limit), into: &effects)
     }

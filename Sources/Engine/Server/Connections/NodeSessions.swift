@@ -129,9 +129,6 @@ struct NodeSessions: Sendable {
 }
 
 extension Server {
-  /// The size of ``RequestIdentity/node`` and of the ID that replaces it.
-  private static let identityByteCount = 24
-
   /// Submits a frontend's write under a request ID from one of the node's sessions.
   mutating func submitInNodeSession(_ request: borrowing Span<UInt8>, _ client: ClientTicket) {
     // Repeating a renewal is harmless, so it never waits for a session.
@@ -155,7 +152,9 @@ extension Server {
     var bytes: [UInt8] = []
     swap(&bytes, &nodeSessions.scratchRequest)
     nodeSessions.identity(of: sequence).encode(into: &bytes)
-    bytes.append(contentsOf: request.extracting(droppingFirst: Self.identityByteCount))
+    bytes.append(
+      contentsOf: request.extracting(droppingFirst: RequestLayout.sessionIdentityByteCount)
+    )
     replica.handleRequest(bytes.span, from: ticket, now: now, into: &effects)
     bytes.removeAll(keepingCapacity: bytes.capacity <= 1 << 16)
     swap(&bytes, &nodeSessions.scratchRequest)

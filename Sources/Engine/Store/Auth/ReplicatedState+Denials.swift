@@ -14,7 +14,7 @@ extension ReplicatedState {
   package func denial(of request: borrowing Span<UInt8>) -> Failure {
     var input = request.extracting(...)
     guard let identity = try? RequestIdentity(decoding: &input),
-      let offset = Request.commandOffset(in: request),
+      let offset = RequestLayout.commandOffset(in: request),
       let command = try? decodeCommand(request.extracting(droppingFirst: offset))
     else { return Failure(.permissionDenied) }
     let credential = Request.credential(in: request) ?? .none

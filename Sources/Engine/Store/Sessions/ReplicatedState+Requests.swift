@@ -33,11 +33,11 @@ extension ReplicatedState {
     let identity: RequestIdentity
     var credential = Credential.none
     do throws(WireError) {
-      guard input.count <= Request.byteLimit + Request.credentialByteCount else {
+      guard input.count <= Request.byteLimit + RequestLayout.credentialByteCount else {
         return output.fail(.tooLarge)
       }
       identity = try RequestIdentity(decoding: &input)
-      if input.count > 0, input[0] == Request.credentialTag {
+      if input.count > 0, input[0] == RequestLayout.credentialTag {
         input = input.extracting(droppingFirst: 1)
         credential = try Credential(decoding: &input)
       }

@@ -180,7 +180,7 @@ extension ReplicatedState {
     guard let slot = sessions.liveSlot(of: id, at: now, isNodeOwned: session.isNodeOwned) else {
       return false
     }
-    guard request.count > 0, request[0] == Request.credentialTag else { return true }
+    guard request.count > 0, request[0] == RequestLayout.credentialTag else { return true }
     var input = request.extracting(droppingFirst: 1)
     guard let credential = try? Credential(decoding: &input) else { return true }
     return sessions.withElement(slot) { $0.user } == userID(of: credential)

@@ -377,8 +377,8 @@ struct ClusterChecker {
 
   /// Decodes a logged request, which may have a credential between its request ID and its command.
   private static func request(in bytes: [UInt8]) -> (Request, Credential)? {
-    guard let start = Request.identityByteCount(in: bytes.span),
-      let end = Request.commandOffset(in: bytes.span), end > start
+    guard let start = RequestLayout.identityByteCount(in: bytes.span),
+      let end = RequestLayout.commandOffset(in: bytes.span), end > start
     else { return (try? Request(decodingAll: bytes)).map { ($0, .none) } }
     guard let credential = try? Credential(decodingAll: Array(bytes[(start + 1)..<end])),
       let request = try? Request(decodingAll: Array(bytes[..<start]) + bytes[end...])

@@ -55,7 +55,7 @@ import Testing
     var seen: Set<[Int]> = []
     var results: [UInt8] = []
     for request in batches.map({ [UInt8]($0.bytes.dropFirst(4)) }) where request.count < 160 {
-      guard let offset = Request.commandOffset(in: request.span),
+      guard let offset = RequestLayout.commandOffset(in: request.span),
         seen.insert([Int(request[offset]), request.count - offset]).inserted
       else { continue }
       for index in offset..<request.count {
