@@ -17,7 +17,7 @@ extension Server {
       return imbalance
     }
     if let violation = requestViolation(among: ids) { return violation }
-    // A flush measures and reschedules a connection.
+    // Skip connections that await a flush, because the flush updates their charge and scheduling.
     for id in ids
     where !connections[id].admission.isMember && !connections[id].isDirty && !peers.isLink(id) {
       guard let violation = chargeViolation(of: id) ?? schedulingViolation(of: id) else { continue }

@@ -8,7 +8,7 @@ extension Server {
   /// Returns whether a client has waited long enough for this node to serve again.
   func mustLeave(_ id: ConnectionID) -> Bool {
     let state = context.node.service
-    // A client's account changes when it is admitted, which is shortly after it connects.
+    // The time of the client's admission stands in for the time at which it connected.
     return now >= state.streamDeadline(connectionTime: connections[id].accountChangedAt)
       && connections[id].codec.mustLeave(state)
   }

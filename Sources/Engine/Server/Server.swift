@@ -57,7 +57,9 @@ package struct Server: Sendable {
   private var applyBudget = WorkBudget(limit: 0)
 
   // Client requests.
-  /// Whether the last frame was an idle client's liveness probe, after which no other is expected.
+  /// Whether the last frame was a liveness probe.
+  ///
+  /// The driver then stops busy polling, because a client that probes is idle.
   package internal(set) var isAnsweringProbes = false
   var retries = RetryQueue()
   var nodeSessions = NodeSessions()

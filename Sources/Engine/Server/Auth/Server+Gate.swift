@@ -55,7 +55,8 @@ extension Server {
         if context.gate.needsAdmission, !connections[id].admission.isClosing {
           connections[id].flow.didWakeCodec()
         }
-      // The next sweep changes the account, so that alternating tokens is cheap.
+      // The client has switched credentials. Moving its charge is left to the next sweep of the
+      // connections, because a client may switch with every request.
       default: handle(.didAdmit(connections[id].admission.account, credential), on: id)
       }
     }
@@ -133,7 +134,8 @@ extension Server {
 
   /// Restarts a stranger's time to log in if its connection is spare and has nothing buffered.
   ///
-  /// The first request on that connection therefore gets about as long as one on a new connection.
+  /// A gRPC client may open a connection long before its first call, and logs in only with a call.
+  /// That call then gets about as long as one on a new connection.
   mutating func extendLoginDeadline(of id: ConnectionID) {
     guard connections[id].admission.isStranger, connections[id].codec.isSpare,
       !connections[id].flow.isReadable, !connections[id].flow.hasBufferedInput,

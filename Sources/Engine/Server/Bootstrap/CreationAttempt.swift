@@ -201,7 +201,8 @@ extension Server {
     if case .loaded(let restored) = attempt.stage {
       data = restored
     } else if attempt.lastRequestAt != nil, settings.encryption != .off {
-      // Unlike two entries, a snapshot can't be replicated without the part that enables auth.
+      // With one entry for the membership and one to enable auth, a follower could get only the
+      // first, and serve without auth. A snapshot arrives whole.
       data.state.createFirstAdmin()
     } else {
       replica.bootstrap(Membership(bootstrap: members, identity: attempt.identity), now: now)

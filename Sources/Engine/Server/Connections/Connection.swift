@@ -69,10 +69,11 @@ package struct Connection: Sendable {
   var gate = AuthenticationGate.ConnectionState()
   var charge = MemoryCharge()
   var retained = RetainedMemory()
+  /// The time at which the connection was opened, or last moved to another account.
   var accountChangedAt = Instant(nanoseconds: 0)
   /// Whether the client's first bytes are those of a TLS handshake.
   var startsWithHello = false
-  /// Whether the TLS client knew this node's member hint.
+  /// Whether the TLS client has hinted that it is a member with ``Server/memberHint(for:)``.
   var hasMemberHint = false
   /// Whether the node has done the expensive part of a TLS handshake.
   var hasAnsweredHandshake = false

@@ -33,7 +33,9 @@ struct ConnectionScheduler: Sendable {
   }
 
   private static let minQuantum = 16 << 10
-  /// The limit on a debt, since a measured cost includes any time that the process was stopped.
+  /// The limit on a debt.
+  ///
+  /// TLS is timed with a clock, so its cost includes any time that the process was stopped.
   private static let maxDebt = 8 * WorkBudget.maxAtomicCost
 
   static let closeCost = 16 << 10
@@ -209,8 +211,8 @@ struct ConnectionScheduler: Sendable {
 
 /// The connections that are waiting for the node to start their handshakes.
 ///
-/// Origins are served round-robin, so that a flood from some doesn't keep out the others. The newest
-/// connection of an origin goes first, because in a backlog the oldest are about to give up.
+/// Origins are served round-robin, so that a flood from some doesn't keep out the others. The
+/// newest connection of an origin goes first, because in a backlog the oldest are about to give up.
 private struct NewcomerQueue: Sendable {
   private var stacks: [ClientOrigin: ConnectionList] = [:]
   private var origins = FIFOQueue<ClientOrigin>()

@@ -13,7 +13,7 @@ extension Server {
   ///
   /// If the peer acknowledges nothing, that memory stays for minutes, and nobody is charged for it.
   /// A larger socket is reset, but first gets until its deadline to deliver its output.
-  private static let maxOrphanByteCount = 20 << 10
+  private static let maxClosedSocketByteCount = 20 << 10
 
   /// Registers an inbound connection, or returns `nil` if the server is full and must drop it.
   package mutating func didAccept(
@@ -221,7 +221,7 @@ extension Server {
     connections[id].charge.socketByteCount = bufferByteCount
     memory.update(from: old, to: connections[id].charge)
     guard connections[id].admission.isClosing, connections[id].outbox.pendingByteCount == 0,
-      unacknowledgedByteCount == 0 || bufferByteCount <= Self.maxOrphanByteCount
+      unacknowledgedByteCount == 0 || bufferByteCount <= Self.maxClosedSocketByteCount
     else { return }
     close(id)
   }
@@ -299,7 +299,7 @@ extension Server {
     passwords.didClose(id, now: now)
     if connections[id].workerName == nil {
       if connections[id].charge.account.isAnonymous {
-        steps.append(.resetOnClose(id, byteLimit: Self.maxOrphanByteCount))
+        steps.append(.resetOnClose(id, byteLimit: Self.maxClosedSocketByteCount))
       }
       steps.append(.close(id))
     }

@@ -152,7 +152,7 @@ extension Server {
       } else {
         switch passGate(on: id) {
         case .pending: return false
-        // A login succeeds with an unknown token, and the requests that follow it fail.
+        // An `authenticate` frame only sets the token. If that is unknown, the next requests fail.
         case .rejected(let failure) where request.kind != .authenticate:
           rejectFrame(request.correlationID, failure, on: id)
           return true

@@ -54,8 +54,9 @@ extension Server {
     return nil
   }
 
-  /// Lets a queued connection log in before it is evicted, or returns `false` if that isn't cheap.
+  /// Reads a newcomer once, so that it can log in instead of being evicted.
   ///
+  /// Returns `false` if there is nothing to read, or if the input is an expensive TLS handshake.
   /// Evictions run at the end of a turn, so this takes nothing from the other clients' shares.
   mutating func grantLastRead(to id: ConnectionID) -> Bool {
     guard connections[id].admission.isQueued, connections[id].flow.isReadable,
@@ -75,7 +76,7 @@ extension Server {
   private mutating func beginRead(on id: ConnectionID) {
     connections[id].flow.didStartRead()
     charge(Self.systemCallCost, to: id)
-    // This step follows the read.
+    // The driver performs this step after the read, so it measures what the read has left.
     inspectIfAnonymous(id)
     guard connections[id].admission.isQueued else { return }
     handle(.didStartReading(until: now.advanced(by: settings.handshakeTimeout)), on: id)
@@ -279,7 +280,7 @@ extension Server {
   mutating func closeStalledClients(among ids: [ConnectionID], of scan: inout ConnectionScan) {
     // Freeing memory takes time, so leave the remaining clients for the next check.
     let target = memory.ledger.bufferByteCount - Self.maxBytesFreedPerCheck
-    // This user's clients count as stalled even if they read.
+    // A user that has kept the buffers full loses connections even if its clients still read.
     let overfilling = memory.overfillingAccount(for: Self.stallTimeout * 2, now: now)
     for id in ids where hasConnection(id) && !connections[id].admission.isMember {
       let silence = stallDuration(of: id)

@@ -35,7 +35,8 @@ extension Server {
 
   mutating func reject(_ id: ConnectionID, _ reason: RejectionReason) {
     beginClosing(id)
-    // The response says that no request was executed, so a client could repeat a pending write.
+    // A rejection tells the client that nothing was executed. Omit it if a write may be in flight,
+    // or the client could repeat that write.
     guard !connections[id].activity.mayHaveWritten else { return }
     let response = connections[id].codec.rejectionResponse(reason)
     append(to: id) { $0 += response }

@@ -22,7 +22,9 @@ import RoostWire
 struct Link: Sendable {
   enum Lane: Sendable { case consensus, bulk }
 
-  /// The sender ID of an introduction, which a peer treats like that of any unknown member.
+  /// The sender ID of a connection that only delivers a notice.
+  ///
+  /// No member has this ID, so the peer treats the sender as an unknown member.
   static let introducer = NodeID(.max)
 
   /// A probe that hasn't been answered.
