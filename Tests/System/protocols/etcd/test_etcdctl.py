@@ -3,10 +3,11 @@
 import contextlib
 import json
 import socket
+import time
 
 import pytest
 
-from support.node_processes import REQUEST_ERRORS, freeze, wait_until
+from support.node_processes import freeze, wait_until
 
 from ..helpers import (
     ETCDCTL,
@@ -97,22 +98,23 @@ def test_etcdctl_writes_and_watches_on_follower_during_failover(nodes, tmp_path)
 
 @contextlib.contextmanager
 def stopping_slowly(nodes, index, events):
-    """Begins a graceful stop, which a frozen etcdctl delays by 5 s."""
+    """Stops a node until it refuses connections. A frozen etcdctl then keeps it running for 5 s."""
     access = nodes.direct_access(index)
     ctl = Etcdctl(access)
     ctl("put", "greeting", "hello")
 
-    def is_stopping():
+    def refuses_connections():
         try:
-            return access.request("GET", "/readyz")[0] != 200
-        except REQUEST_ERRORS:
+            socket.create_connection(access.address).close()
+        except ConnectionRefusedError:
             return True
+        return False
 
     with in_background([*ctl.command, "watch", "greeting", "--rev", 1], events) as watcher:
         wait_until(lambda: "hello" in events.read_text(), "the watch")
         freeze(watcher)
         nodes.processes[index].terminate()
-        wait_until(is_stopping, "the node to begin stopping")
+        wait_until(refuses_connections, "the node to close its listener")
         yield access
         assert nodes.processes[index].poll() is None, "the node didn't wait for etcdctl"
         assert nodes.processes[index].wait(120) == 0
@@ -123,9 +125,10 @@ def stopping_slowly(nodes, index, events):
 @pytest.mark.setups("plain", "production")
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_stopping_node_refuses_connections(nodes, tmp_path, role):
-    """A load balancer tries another node only if the connection is refused."""
+    """A load balancer tries another node only if connections stay refused."""
     index = nodes.leader() if role == "leader" else nodes.follower()
     with stopping_slowly(nodes, index, tmp_path / "events") as access:
+        time.sleep(1)
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection(access.address).close()
 
