@@ -16,7 +16,7 @@ EXEMPT_BLOCKS = [
     r".*\{\n[\s\S]*?^\1\}",
 ]
 EXEMPT_CALL = (
-    r"(?<!func )\b(precondition\w*|assert|fatalError|endInput|check\w*Invariants|\w*Inject\w+)\("
+    r"(?<!func )\b(precondition\w*|assert\w*|fatalError|endInput|check\w*Invariants|\w*Inject\w+)\("
 )
 CONCATENATION = r"\+ [\[_]|[\]_] \+ [a-z]|bigEndianBytes"
 DECLARATION = r"\b(?:func |init\??[(<]|subscript\(|var \w+: [^=\n]*\{)[^{]*"

@@ -76,9 +76,7 @@ struct ConnectionTable: Sendable {
 
   @inline(__always)
   private func checkGeneration(of id: ConnectionID) {
-    #if INJECTED_BUGS || EXPENSIVE_CHECKS
-    precondition(contains(id), "a connection ID must not be used after the connection has closed")
-    #endif
+    assertInvariant(contains(id), "a connection ID must not be used after its connection closes")
   }
 
   mutating func add(_ connection: Connection) -> ConnectionID {
