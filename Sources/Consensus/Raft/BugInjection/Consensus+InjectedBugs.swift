@@ -205,7 +205,7 @@ extension Consensus {
     leaderState?.reads = reads
   }
 
-  private var hasInjectedBug: Bool { injectedBug != nil }
+  var hasInjectedBug: Bool { injectedBug != nil }
 }
 
 extension Message {
@@ -229,7 +229,7 @@ extension Consensus {
   @inline(__always)
   func applyInjectedBugAfterInput(now: Instant, into effects: inout Effects) {}
 
-  private var hasInjectedBug: Bool { false }
+  var hasInjectedBug: Bool { false }
 }
 
 #endif

@@ -163,6 +163,7 @@ extension Consensus {
 
   /// Sends the pending vote reply, or a candidate's vote requests, now that the vote is durable.
   mutating func didPersistVote(now: Instant, into effects: inout Effects) {
+    assertInvariant(durability.isHardStateDurable || hasInjectedBug, "vote is not durable yet")
     if hasPendingVoteReply {
       hasPendingVoteReply = false
       send(.voteReply(granted: true), to: vote, into: &effects)

@@ -200,6 +200,10 @@ extension Consensus {
     now: Instant,
     into effects: inout Effects
   ) -> LogPosition {
+    precondition(
+      isEstablished && isMembershipCommitted,
+      "a new membership requires that the previous one and an entry of this term are committed"
+    )
     var next = next
     next.succeed(membership)
     return appendAsLeader(.membership, next.encoded(), now: now, into: &effects)
@@ -352,7 +356,11 @@ extension Consensus {
   }
 
   func hasQuorum(where predicate: (NodeID) -> Bool) -> Bool {
-    membership.hasQuorum(where: predicate)
+    assertInvariant(
+      memberships[memberships.count - 1].index <= log.lastIndex,
+      "a membership must not outlast its log entry"
+    )
+    return membership.hasQuorum(where: predicate)
   }
 
   /// Handles a change of membership caused by an append, truncation, or snapshot.

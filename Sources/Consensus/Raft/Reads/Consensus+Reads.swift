@@ -47,6 +47,10 @@ extension Consensus {
     // The commit index may be stale until the leader's no-op entry commits. That entry follows
     // everything committed in earlier terms, so its index is a safe lower bound (Raft §8).
     let read = PendingRead(source: source, index: max(commitIndex, noOpIndex), round: round &+ 1)
+    assertInvariant(
+      leaderState?.progress.allSatisfy { $0.id == id || $0.confirmedRound <= round } == true,
+      "a read must wait for a round that no other member has acknowledged yet"
+    )
     leaderState?.reads.append(read)
     if leaderState?.readRounds.count ?? 0 < settings.readRoundLimit {
       beginReadRound(now, &effects)
@@ -89,6 +93,10 @@ extension Consensus {
   }
 
   private mutating func completeRead(_ read: PendingRead, into effects: inout Effects) {
+    assertInvariant(
+      read.index >= leaderState?.noOpIndex ?? .zero || hasInjectedBug,
+      "a read must wait for an entry of the current term"
+    )
     switch read.source {
     case .local(let id): effects.readsReady.append(ReadyRead(id: id, index: read.index))
     case .follower(let follower, let ticket):

@@ -60,6 +60,8 @@ extension Consensus {
 
   mutating func becomeLeader(now: Instant, into effects: inout Effects) {
     precondition(followerState == nil, "cannot become leader while following another node")
+    precondition(isLogComplete, "cannot become leader without all acknowledged entries")
+    precondition(!isDisplaced, "cannot become leader after being replaced")
     candidateState = nil
     let clock = ClusterClock(time: lastKnownTime, now: now)
     leaderState = LeaderState(
@@ -185,7 +187,15 @@ extension Consensus {
     let quorumIndex = LogIndex(leaderState?.quorumValue { $0.match.rawValue } ?? 0)
     guard quorumIndex > commitIndex else { return }
     guard log.term(at: quorumIndex) == term else { return }
+    assertInvariant(
+      ownMatchIndex <= max(durableIndex, commitIndex) || hasInjectedBug,
+      "leader must not count its own copy of an entry before it is durable"
+    )
     commitAsLeader(through: quorumIndex, now: now, into: &effects)
+  }
+
+  private var ownMatchIndex: LogIndex {
+    leaderState?.progress.first { $0.id == id }?.match ?? .zero
   }
 
   /// Advances the commit index, and starts whatever was waiting for it.
@@ -253,6 +263,10 @@ extension Consensus {
     if leaderState?.progress[slot].mode == .probe {
       leaderState?.progress[slot].probeRound = round
     } else {
+      assertInvariant(
+        leaderState?.progress[slot].inFlight.count ?? 0 < settings.inFlightMessageLimit,
+        "append exceeds the replication window"
+      )
       let last = request.last.index
       leaderState?.progress[slot].didSend(through: last, byteCount: byteCount, in: round)
     }

@@ -361,6 +361,7 @@ extension Consensus {
 
   /// Replaces the log and the state with a durable snapshot.
   mutating func restart(after descriptor: SnapshotDescriptor, into effects: inout Effects) {
+    precondition(descriptor.metadata.index > commitIndex, "snapshot must not roll back commits")
     stageRestart(after: descriptor, into: &effects)
     commitIndex = descriptor.metadata.index
     snapshot = descriptor
