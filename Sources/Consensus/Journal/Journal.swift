@@ -256,6 +256,7 @@ package final class Journal {
     inFlight[index].isDurable = true
     while let group = inFlight.first, group.isDurable {
       inFlight.removeFirst()
+      assertInvariant(group.number == durableThrough + 1, "groups must be acknowledged in order")
       durableThrough = group.number
       freeBuffers.append(group.buffer)
       if let ticket = group.ticket { events.append(.persisted(ticket: ticket)) }
@@ -328,6 +329,7 @@ extension Journal {
       pendingWrites.firstRecordByteCount <= GroupHeader.recordCapacity(of: active.remainingCapacity)
     if fits, scrubber.segmentToAbandon != active.number { return true }
     guard case .ready(let next) = spare else { return fits }
+    precondition(next.number > active.number, "a segment must not be written twice")
     let number = next.number
     let reuse = next.reuse
     spare = .none
@@ -366,6 +368,8 @@ extension Journal {
       recordCount: batch.recordCount,
       summary: summary
     )
+    precondition(header.byteCount <= active.remainingCapacity, "group must fit in its segment")
+    assertInvariant(failure == nil, "nothing may be written after a disk error")
     let headerByteCount = active.needsHeader ? SegmentHeader.areaByteCount : 0
     let byteCount = (header.byteCount + active.blockSize - 1) / active.blockSize * active.blockSize
     let buffer = takeBuffer(byteCount: headerByteCount + byteCount)

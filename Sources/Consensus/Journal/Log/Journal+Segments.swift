@@ -240,6 +240,7 @@ extension Journal {
       }
       repackQueue.removeFirst()
       guard segments.contains(where: { $0.number == candidate.number }) else { continue }
+      precondition(candidate.number < durableSegment, "cannot repack a segment that may change")
       repackingSegment = candidate.number
       let work = RepackSegmentJob(
         candidate.number,

@@ -152,6 +152,7 @@ struct PendingWrites {
       switch items[firstItem] {
       case .hardState(let hardState): summary.hardState = hardState
       case .ticket(let ticket, let committed):
+        assertInvariant(committed <= terms.last.index, "commit hint must not exceed the last index")
         batch.ticket = ticket
         summary.commitHint = max(summary.commitHint, committed)
       case .record(let record, let byteCount):

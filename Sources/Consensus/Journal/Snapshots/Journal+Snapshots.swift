@@ -137,6 +137,7 @@ extension Journal {
 
   /// Makes a snapshot the newest one and removes the files that it makes obsolete.
   private func supersede(with snapshot: StoredSnapshot) {
+    precondition(snapshot.header.index >= newestIndex, "cannot replace a newer snapshot")
     scrubber.markRepaired(.snapshot(snapshot.header.index))
     snapshots.previousLastSent = snapshots.lastSent.flatMap {
       scrubber.isDamaged(.snapshot($0)) ? nil : $0
@@ -179,6 +180,10 @@ extension Journal {
 
   /// Adds the intact segments to the pool for reuse, and deletes the damaged ones.
   func recycle(_ retiredSegments: [SegmentStart]) {
+    precondition(
+      retiredSegments.allSatisfy { $0.number < durableSegment },
+      "cannot recycle a segment that may have writes in flight"
+    )
     removeFiles(retiredSegments.filter(isDamaged).map { FileName.segment($0.number) })
     recycledSegments += retiredSegments.filter { !isDamaged($0) }
   }
@@ -200,6 +205,7 @@ extension Journal {
   /// entries before a slow local disk has written them, and the late write must not land in a
   /// recycled file.
   func retireSegments(through position: LogPosition) {
+    precondition(position.index <= newestIndex, "a durable snapshot must cover retired segments")
     guard !isRepairing else { return }
     let firstNeeded =
       segments.lastIndex { $0.previousIndex <= position.index && $0.number <= durableSegment } ?? 0
