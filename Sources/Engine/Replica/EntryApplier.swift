@@ -58,6 +58,10 @@ struct EntryApplier: Sendable {
   )
     -> Bool
   {
+    assertInvariant(
+      entry.index.rawValue == applied.rawValue + 1 && !isAwaitingSnapshot,
+      "each entry must be applied to the state that the previous one produced"
+    )
     output.removeAll()
     var partial =
       partialEntry.take()

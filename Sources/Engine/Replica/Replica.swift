@@ -591,6 +591,7 @@ package struct Replica: Sendable {
   /// Returns the entry after ``applied``, or `nil` if it can't be applied yet.
   private mutating func prepareNextEntry(into effects: inout ReplicaEffects) -> LogEntry? {
     let index = LogIndex(applied.rawValue + 1)
+    assertInvariant(index <= consensus.commitIndex, "only committed entries may be applied")
     guard let storedEntry = consensus.entry(at: index) else {
       preconditionFailure("committed entry \(index) is missing from the log")
     }

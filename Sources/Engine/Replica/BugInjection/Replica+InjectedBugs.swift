@@ -45,6 +45,8 @@ package enum ReplicaBug: String, CaseIterable, Sendable {
 #if INJECTED_BUGS
 
 extension Replica {
+  var hasInjectedBug: Bool { injectedBug != nil }
+
   package mutating func inject(_ bug: ReplicaBug) { injectedBug = bug }
   package mutating func inject(_ bug: ConsensusBug) { consensus = consensus.injecting(bug) }
 
@@ -126,6 +128,8 @@ extension Replica {
 #else
 
 extension Replica {
+  var hasInjectedBug: Bool { false }
+
   @inline(__always)
   func applyInjectedBug() {}
 

@@ -295,7 +295,7 @@ extension Replica {
     guard let mark = consensus.snapshotMetadata(at: applied) else {
       return effects.reply(Failure(.busy), to: client)
     }
-    effects.copies.append((client, SnapshotToSave(mark: mark, state: state)))
+    effects.copies.append((client, makeSnapshot(at: mark)))
   }
 
   /// Serves a query from the local state, or fails it if the state exceeds its staleness bound.
@@ -401,6 +401,10 @@ extension Replica {
     let readyCount = reads.readyCount(at: applied)
     var releasedCount = 0
     while releasedCount < readyCount, !waiterBudget.isExhausted {
+      assertInvariant(
+        reads.groups[releasedCount].index ?? LogIndex(.max) <= applied || hasInjectedBug,
+        "a read must wait until its read index is applied"
+      )
       let pending = reads.groups[releasedCount].pending
       releasedCount += 1
       for serial in pending.watches {
@@ -421,6 +425,7 @@ extension Replica {
     into effects: inout ReplicaEffects,
     _ read: (borrowing ReplicatedState, inout [UInt8]) -> Int
   ) -> Int {
+    assertInvariant(!isLoadingState, "cannot read a released state")
     let start = effects.replyBytes.count
     let keyCount = read(state, &effects.replyBytes)
     effects.replies.append(ReplyLocation(ticket: client, range: start..<effects.replyBytes.count))

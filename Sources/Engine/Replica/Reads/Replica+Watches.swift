@@ -34,6 +34,7 @@ extension Replica {
     of client: ClientTicket,
     into effects: inout ReplicaEffects
   ) {
+    assertInvariant(!isLoadingState && !isDiverged, "cannot watch a released or diverged state")
     if watches.count == 0 {
       // The table isn't advanced while it is empty, so bring it up to date first.
       watches.skip(to: state)

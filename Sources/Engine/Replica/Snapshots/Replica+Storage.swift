@@ -104,7 +104,15 @@ extension Replica {
     }
     disk.didBeginSave(estimate: state.estimatedSnapshotByteCount)
     snapshotScheduler.beginSave(isRepair: isRepair)
-    effects.enqueue(.save(SnapshotToSave(mark: mark, state: state)))
+    effects.enqueue(.save(makeSnapshot(at: mark)))
+  }
+
+  /// Returns a copy of the state for a snapshot or a backup.
+  func makeSnapshot(at mark: SnapshotMetadata) -> SnapshotToSave {
+    precondition(!isApplyingEntry, "cannot save a partially applied entry")
+    precondition(state.appliedIndex <= mark.index, "state is ahead of the snapshot")
+    precondition(!isLoadingState && !isDiverged, "cannot save a released or diverged state")
+    return SnapshotToSave(mark: mark, state: state)
   }
 
   private var isSnapshotDue: Bool {
