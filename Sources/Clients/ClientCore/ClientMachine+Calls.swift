@@ -85,13 +85,7 @@ extension ClientMachine {
       endpoints[index].inFlightSince = now
     }
     move(id, to: .sent(index))
-    if calls[id]?.sentAt == nil { calls[id]?.sentAt = now }
-    calls[id]?.sendCount += 1
-    calls[id]?.lastEndpoint = index
-    if calls[id]?.isCommand == true, calls[id]?.identity == nil {
-      let identity = unsequencedIdentity(for: id, through: index, now: now)
-      calls[id]?.identity = identity
-    }
+    recordAttempt(of: id, through: index, now: now)
     guard let call = calls[id] else { return }
     // The periodic probe is due only after a call has been in flight for a full interval. A local
     // read, or a read with a short timeout, ends sooner, so send a probe along with the read.
@@ -130,6 +124,20 @@ extension ClientMachine {
     guard byteCount > Request.byteLimit else { return }
     let failure = Failure(.tooLarge, detail: UInt64(Request.byteLimit))
     finish(id, with: .replied(failure.encoded()), now: now, into: &effects)
+  }
+
+  private mutating func recordAttempt(of id: CallID, through index: Int, now: Instant) {
+    assertInvariant(
+      calls[id].map { now < $0.deadline || $0.purpose != .application } ?? true,
+      "an application's call must end by its deadline"
+    )
+    if calls[id]?.sentAt == nil { calls[id]?.sentAt = now }
+    calls[id]?.sendCount += 1
+    calls[id]?.lastEndpoint = index
+    if calls[id]?.isCommand == true, calls[id]?.identity == nil {
+      let identity = unsequencedIdentity(for: id, through: index, now: now)
+      calls[id]?.identity = identity
+    }
   }
 
   private mutating func unsequencedIdentity(

@@ -35,6 +35,7 @@ extension ClientMachine {
     switch session {
     case .opening: return
     case .none:
+      assertInvariant(heldGrants.isEmpty, "grants must not outlast their session")
       guard !awaitingSequence.isEmpty else { return }
       session = .opening
       let request = OpenSession(ttl: ttl.wholeNanoseconds / 1_000_000, label: settings.label)
@@ -78,6 +79,7 @@ extension ClientMachine {
   /// Assigns the next sequence number, or returns `false` if no session is open or its window is
   /// full.
   mutating func assignSequenceNumber(for id: CallID) -> Bool {
+    assertInvariant(calls[id]?.identity == nil, "a retry must keep its request ID and session")
     guard case .open(var state) = session, state.window.hasCapacity else { return false }
     // Drop the second reference to the window to avoid a copy-on-write.
     session = .opening
