@@ -331,7 +331,7 @@ import Synchronization
   ) {
     let byteCount = Int(unsafe segment.pointee.slotByteCount)
     guard byteCount <= Self.maxSlotByteCount else { return unsafe remove(segment) }
-    assert(unsafe Self.poison(start, byteCount))
+    assertInvariant(unsafe Self.poison(start, byteCount), "poisoning cannot fail")
     freeSlotByteCount += byteCount
     guard unsafe !segment.pointee.isRetired else {
       unsafe segment.pointee.usedCount -= 1
@@ -359,7 +359,7 @@ import Synchronization
     }
   }
 
-  /// Overwrites a freed slot with a recognizable pattern to expose use-after-free in debug builds.
+  /// Overwrites a freed slot with a recognizable pattern to expose use-after-free in tests.
   private static func poison(_ start: UnsafeMutableRawPointer, _ byteCount: Int) -> Bool {
     unsafe memset(start, 0xDB, byteCount)
     return true
@@ -499,7 +499,10 @@ import Synchronization
       guard makeFreeList(forClass: sizeClass) else { return deallocate(record) }
     }
     let start = unsafe UnsafeMutableRawPointer(mutating: record.start)
-    assert(unsafe Self.poison(start, Self.byteCount(ofClass: sizeClass)))
+    assertInvariant(
+      unsafe Self.poison(start, Self.byteCount(ofClass: sizeClass)),
+      "poisoning cannot fail"
+    )
     // SAFETY: `count` is less than the free list's capacity.
     unsafe freeLists[sizeClass].slots?[count] = start
     unsafe freeLists[sizeClass].count = count + 1
