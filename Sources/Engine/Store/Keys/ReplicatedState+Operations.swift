@@ -194,7 +194,8 @@ extension ReplicatedState {
     )
     cursor.keepsPrevious = delete.wantsPrevious
     guard context.results != nil, deleteCount > 0 else { return cursor }
-    // A rehearsal can stop here if no later result reads values.
+    // After a deletion of more than a page of keys, defer every result that has entries, starting
+    // with this one. This rule determines the reply, so it is part of the replicated behavior.
     if deleteCount > limits.pageKeys { context.results?.inlineByteLimit = 0 }
     guard delete.wantsPrevious else { return cursor }
     let capacity = context.inlineCapacity(of: output)

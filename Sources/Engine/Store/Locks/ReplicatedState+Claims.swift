@@ -50,8 +50,6 @@ extension ReplicatedState {
   }
 
   /// Throws unless the caller's session holds every fence's grant.
-  ///
-  /// This check comes last so that a trial run, which has no session, makes all of its reads.
   func requireOwnership(of fences: [Fence], by caller: Caller) throws(Failure) {
     for fence in fences {
       let session = locks.findRequest(withToken: fence.token)
