@@ -128,7 +128,7 @@ extension ReplicatedState {
     let limit = min(Int(limit), limits.maxListItems)
     locks.names.visit(from: name.span, to: nil) { record in
       guard list.count < limit else { return false }
-      guard let lock = locks.locks[UInt32(record.created)] else { return true }
+      guard let lock = locks.records[UInt32(record.created)] else { return true }
       list.append(
         LockSummary(
           name: lock.name,
@@ -148,11 +148,11 @@ extension ReplicatedState {
     into output: inout [UInt8]
   ) {
     let slot = locks.lock(named: name)
-    let lock = slot.flatMap { locks.locks[$0] } ?? LockRecord(name: name, totalPermits: 0)
+    let lock = slot.flatMap { locks.records[$0] } ?? LockRecord(name: name, totalPermits: 0)
     let limit = min(Int(limit), limits.maxListItems)
     var info = LockInfo(
       counts: (UInt64(lock.holders.count), UInt64(lock.waiters.count)),
-      remainingLockDelay: remainingMilliseconds(lock.lockDelayDeadline),
+      remainingLockDelay: remainingMilliseconds(lock.delayDeadline),
       holders: describe(lock.holders, limit, principal),
       waiters: describe(lock.waiters, limit, principal)
     )
@@ -169,7 +169,7 @@ extension ReplicatedState {
     var entrySlot = list.first
     while infos.count < limit, let current = locks.entries[entrySlot, orNone: LockTable.none] {
       entrySlot = current.next
-      guard let request = locks.lockRequests[current.requestSlot] else { continue }
+      guard let request = locks.requests[current.requestSlot] else { continue }
       let (mode, permits, _) = current.mode.fields
       var info = LockRequestInfo()
       if canInspect(request.session, principal) {

@@ -264,8 +264,8 @@ extension ReplicatedState {
     status.sessions = UInt64(sessions.count - quotas.nodeSessionCount)
     status.storedReplyBytes = UInt64(storedReplyBytes)
     status.leases = UInt64(leases.count)
-    status.locks = UInt64(locks.locks.count)
-    status.lockRequests = UInt64(locks.lockRequests.count)
+    status.locks = UInt64(locks.records.count)
+    status.lockRequests = UInt64(locks.requests.count)
     status.oneShots = UInt64(replyCache.count)
     status.stateHash = stateHash
     return status
@@ -285,7 +285,7 @@ extension ReplicatedState {
 
   /// The number of granted and waiting lock requests.
   package var lockRequestCounts: (holding: Int, waiting: Int) {
-    (locks.grants.liveCount, locks.lockRequests.count - locks.grants.liveCount)
+    (locks.grants.liveCount, locks.requests.count - locks.grants.liveCount)
   }
 }
 

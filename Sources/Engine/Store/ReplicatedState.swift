@@ -101,7 +101,7 @@ package struct ReplicatedState: Sendable {
   /// An estimate of the memory of the key index and of the other tables.
   package var tableByteCount: Int {
     // A lock's name can take 1 KiB, and a snapshot can retain a copy of the key index.
-    let largeItemCount = sessions.count + locks.locks.count
+    let largeItemCount = sessions.count + locks.records.count
     let smallItemCount = locks.entries.count + leases.count + replyCache.count
     return 1024 * largeItemCount + 256 * smallItemCount + 64 * keyspace.tree.count
       + storedReplyBytes

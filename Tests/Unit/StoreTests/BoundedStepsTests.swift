@@ -161,7 +161,7 @@ import Testing
     let reply = try driver.read(.range(RangeQuery(.all)))
     guard case .page(let page) = reply else { return #expect(Bool(false)) }
     #expect(page.count == 0)
-    #expect(driver.state.locks.locks.count == 0 && driver.state.sessions.count == 1)
+    #expect(driver.state.locks.records.count == 0 && driver.state.sessions.count == 1)
     #expect(driver.state.liveSession(other) != nil)
   }
 
@@ -213,8 +213,8 @@ extension ReplicatedState {
     var waiting = 0
     var requests = 0
     var granted = 0
-    for slot in 0..<UInt32(locks.lockRequests.slotCount) {
-      guard let request = locks.lockRequests[slot] else { continue }
+    for slot in 0..<UInt32(locks.requests.slotCount) {
+      guard let request = locks.requests[slot] else { continue }
       if request.isWaiting {
         waiting += 1
         var isFound = false
@@ -231,8 +231,8 @@ extension ReplicatedState {
     }
     #expect(locks.waiterIndex.count == waiting && locks.requestIndex.count == requests)
     #expect(locks.grants.count == granted && locks.holderIndex.count == granted)
-    for slot in 0..<UInt32(locks.locks.slotCount) {
-      guard let lock = locks.locks[slot] else { continue }
+    for slot in 0..<UInt32(locks.records.slotCount) {
+      guard let lock = locks.records[slot] else { continue }
       let modes = modes(of: lock.holders)
       #expect(!modes.contains(.exclusive) || modes.count == 1)
       var usedPermits: UInt64 = 0
@@ -240,7 +240,7 @@ extension ReplicatedState {
       #expect(usedPermits <= UInt64(lock.totalPermits))
       guard isSettled else { continue }
       #expect(locks.firstRevokedRequest(of: slot) == nil)
-      #expect(lock.holders.count + lock.waiters.count > 0 || lock.lockDelayDeadline > time.rawValue)
+      #expect(lock.holders.count + lock.waiters.count > 0 || lock.delayDeadline > time.rawValue)
       guard let first = locks.entries[lock.waiters.first, orNone: LockTable.none] else { continue }
       #expect(!locks.canGrant(first.requestSlot, at: time.rawValue))
     }

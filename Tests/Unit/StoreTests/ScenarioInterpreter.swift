@@ -482,13 +482,13 @@ extension ReplicatedState {
     let sizes = [
       ("sessions", sessions.count), ("node sessions", quotas.nodeSessionCount),
       ("reply bytes", storedReplyBytes), ("one-shots", replyCache.count), ("timers", timers.count),
-      ("locks", locks.locks.count), ("names", locks.names.count),
-      ("requests", locks.lockRequests.count), ("entries", locks.entries.count),
+      ("locks", locks.records.count), ("names", locks.names.count),
+      ("requests", locks.requests.count), ("entries", locks.entries.count),
       ("grants", locks.grants.count),
       ("indexed", locks.requestIndex.count), ("waiting", locks.waiterIndex.count),
       ("claiming", locks.claimWaiterCount), ("nested", locks.childIndex.count),
       ("in sessions", sessions.sum { Int($0.lockRequestCount) }),
-      ("multi-lock waiters", locks.locks.sum { $0.multiLockWaiters }),
+      ("multi-lock waiters", locks.records.sum { $0.multiLockWaiters }),
     ].filter { $0.1 != 0 }
     return sizes.isEmpty ? "empty" : sizes.map { "\($0.0) \($0.1)" }.joined(separator: ", ")
   }

@@ -90,7 +90,7 @@ import TestSupport
       #expect(try change("anna", add: rules, remove: [.monitor]) == .invalidAuthConfiguration)
     }
     #expect(try change("bert", add: [.monitor]) == .invalidAuthConfiguration)
-    let rules = driver.state.users.users.map(\.rules)
+    let rules = driver.state.users.records.map(\.rules)
     #expect(rules == [[.admin], [.read([]), .monitor, .limit(.leases, 9)]])
   }
 
@@ -98,7 +98,7 @@ import TestSupport
     var driver = try Driver.withAuthEnabled()
     let change = UserChange.setAuthEnabled(true, initialAdmin: Credential(token: "second"))
     _ = try driver.applyOneShot(.user(change), as: .owner)
-    let labels = driver.state.users.users[0].tokens.map(\.label)
+    let labels = driver.state.users.records[0].tokens.map(\.label)
     #expect(labels == [bytes("initial"), bytes("initial-2")])
   }
 

@@ -96,7 +96,7 @@ extension ReplicatedState {
     case .fence(let fence): holdsOrIsStale(fence, userIndex)
     case .inspectLock(let name): hasRule { $0.canMonitor || $0.lockable.matches(name.span) }
     case .machine: hasRule { $0.canUseMachine }
-    case .user(let name): users.users[userIndex].name == name
+    case .user(let name): users[userIndex].name == name
     case .monitor: hasRule { $0.canMonitor }
     case .backup: hasRule { $0.canBackUp }
     case .administer: false
@@ -109,7 +109,7 @@ extension ReplicatedState {
   /// to its key. A lease imported from etcd has no owner, so etcd's rule applies: it belongs to
   /// every user who may write all of its keys.
   private func owns(_ id: UInt64, _ userIndex: Int) -> Bool {
-    let user = users.users[userIndex].id
+    let user = users[userIndex].id
     if let slot = leases.slot(of: id) {
       return leases.withElement(slot) { $0.isImported }
         ? areAllKeys(on: id, in: \.writable, of: userIndex)
@@ -125,7 +125,7 @@ extension ReplicatedState {
   /// caller holds the lock.
   private func holdsOrIsStale(_ fence: Fence, _ userIndex: Int) -> Bool {
     guard let slot = locks.findRequest(withToken: fence.token) else { return true }
-    let session = locks.lockRequests.withElement(slot) { $0.session }
+    let session = locks.requests.withElement(slot) { $0.session }
     return owns(session, userIndex) || !isFenceValid(fence)
   }
 

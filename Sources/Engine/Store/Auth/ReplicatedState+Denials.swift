@@ -65,7 +65,7 @@ extension ReplicatedState {
       case .backup: ("backup", "to create a backup")
       case .administer, .anyone, .authenticated: ("admin", "to \(action ?? "manage the cluster")")
       }
-    let user = Failure.quoted(users.users[userIndex].name)
+    let user = Failure.quoted(users[userIndex].name)
     return .permissionDenied("user \(user) lacks the '\(permission)' permission \(resource)")
   }
 

@@ -58,14 +58,14 @@ extension ReplicatedState {
   /// This also works while auth is disabled, so users keep their sessions and leases once it is
   /// enabled.
   package func userID(of credential: Credential) -> UInt64 {
-    users.userIndex(of: credential, at: time.rawValue).map { users.users[$0].id } ?? 0
+    users.userIndex(of: credential, at: time.rawValue).map { users[$0].id } ?? 0
   }
 
   /// Returns an error code unless the principal owns the session or is unrestricted.
   func authorizationError(for principal: Principal, sessionSlot slot: UInt32) -> ErrorCode? {
     guard !principal.isUnrestricted else { return nil }
     guard let userIndex = principal.userIndex else { return .notAuthenticated }
-    let isOwner = sessions.withElement(slot) { $0.user == users.users[userIndex].id }
+    let isOwner = sessions.withElement(slot) { $0.user == users[userIndex].id }
     return isOwner ? nil : .permissionDenied
   }
 
@@ -102,7 +102,7 @@ extension ReplicatedState {
     }
     func ownsSession(_ id: SessionID) -> Bool { liveSession(id) != nil && owner(of: id) == user }
     func ownsGrant(_ token: UInt64) -> Bool {
-      locks.findRequest(withToken: token).flatMap { locks.lockRequests[$0] }
+      locks.findRequest(withToken: token).flatMap { locks.requests[$0] }
         .map { ownsSession(SessionID($0.session)) } ?? false
     }
     switch (request.command, request.identity) {
@@ -119,13 +119,13 @@ extension ReplicatedState {
 
   /// Returns the name of the credential's user, or `nil` if there is none.
   package func userName(of credential: Credential) -> [UInt8]? {
-    users.userIndex(of: credential, at: time.rawValue).map { users.users[$0].name }
+    users.userIndex(of: credential, at: time.rawValue).map { users[$0].name }
   }
 
   /// Returns the label of a token, or `nil` if the credential is unknown or a certificate's.
   package func tokenLabel(of credential: Credential) -> [UInt8]? {
     guard let index = users.userIndex(of: credential, at: time.rawValue) else { return nil }
-    return users.users[index].tokens.first { $0.credential == credential }?.label
+    return users[index].tokens.first { $0.credential == credential }?.label
   }
 
   // MARK: Commands and queries
@@ -171,8 +171,8 @@ extension ReplicatedState {
   func reportUser(of credential: Credential, into output: inout [UInt8]) {
     var list: [UserInfo] = []
     if let userIndex = users.userIndex(of: credential, at: time.rawValue) {
-      let matchingTokens = users.users[userIndex].tokens.filter { $0.credential == credential }
-      var user = users.users[userIndex]
+      let matchingTokens = users[userIndex].tokens.filter { $0.credential == credential }
+      var user = users[userIndex]
       user.tokens = matchingTokens
       list.append(describe(user, at: displayTime))
     }
@@ -186,9 +186,9 @@ extension ReplicatedState {
     var list: [UserInfo] = []
     var byteCount = 0
     if let caller = users.userIndex(of: credential, at: time.rawValue) {
-      for index in [caller] + users.users[caller].inheritedRoles
+      for index in [caller] + users[caller].inheritedRoles
       where byteCount < limits.pageBytes {
-        let info = UserInfo(name: users.users[index].name, rules: users.users[index].rules)
+        let info = UserInfo(name: users[index].name, rules: users[index].rules)
         byteCount += info.encoded().count
         list.append(info)
       }
@@ -201,7 +201,7 @@ extension ReplicatedState {
     var byteCount = 0
     for index in users.indexes(after: name).prefix(min(Int(limit), limits.maxListItems))
     where byteCount < limits.pageBytes {
-      let info = describe(users.users[index], at: displayTime)
+      let info = describe(users[index], at: displayTime)
       byteCount += info.encoded().count
       list.append(info)
     }

@@ -65,7 +65,7 @@ struct UserTable: Sendable {
 
   /// The maximum total size of all names, rules, and tokens.
   static let byteLimit = 4 << 20
-  /// The element of ``users`` at an index that isn't in use.
+  /// The element of ``records`` at an index that isn't in use.
   private static let vacancy = User(id: 0, name: [])
 
   /// Whether permissions are enforced.
@@ -74,7 +74,7 @@ struct UserTable: Sendable {
   ///
   /// Stable indexes let a change update the table without rebuilding it. They differ between
   /// replicas, so they must not affect any result.
-  private(set) var users: [User] = []
+  private(set) var records: [User] = []
   private var vacantIndexes: [Int] = []
   /// The indexes of the users, sorted by name.
   private var indexesByName: [Int] = []
@@ -88,6 +88,10 @@ struct UserTable: Sendable {
   private var byteCount = 0
 
   init() {}
+
+  subscript(index: Int) -> User {
+    _read { yield records[index] }
+  }
 
   /// Whether the table has never been modified.
   var isUnused: Bool { lastChangeIndex == 0 }
@@ -119,7 +123,7 @@ struct UserTable: Sendable {
   /// Returns the salt of a user's password and the credential of its token, if the user has one.
   func password(of name: [UInt8]) -> (salt: PasswordSalt, credential: Credential)? {
     guard let index = userIndex(named: name) else { return nil }
-    for token in users[index].tokens {
+    for token in records[index].tokens {
       if let salt = token.salt { return (salt, token.credential) }
     }
     return nil
@@ -128,13 +132,13 @@ struct UserTable: Sendable {
   private func userIndex(named name: [UInt8]) -> Int? {
     let position = position(of: name)
     guard position < indexesByName.count else { return nil }
-    return users[indexesByName[position]].name == name ? indexesByName[position] : nil
+    return records[indexesByName[position]].name == name ? indexesByName[position] : nil
   }
 
   /// Returns the number of users whose names sort before `name`.
   private func position(of name: [UInt8]) -> Int {
     indexesByName.partitionPoint { index in
-      let other = users[index].name
+      let other = records[index].name
       return KeyRecord.compare(other.span, name.span) < 0
     }
   }
@@ -148,8 +152,10 @@ struct UserTable: Sendable {
 
   /// Returns whether the permissions of the user or any of its roles satisfy the predicate.
   func hasPermission(_ index: Int, _ predicate: (borrowing Permissions) -> Bool) -> Bool {
-    if predicate(users[index].permissions) { return true }
-    for role in users[index].inheritedRoles where predicate(users[role].permissions) { return true }
+    if predicate(records[index].permissions) { return true }
+    for role in records[index].inheritedRoles where predicate(records[role].permissions) {
+      return true
+    }
     return false
   }
 
@@ -157,9 +163,9 @@ struct UserTable: Sendable {
   ///
   /// Merging takes time, so it pays off only if many checks follow.
   func mergedPermissions(of index: Int) -> Permissions {
-    let roles = users[index].inheritedRoles
-    guard !roles.isEmpty else { return users[index].permissions }
-    return Permissions(merging: ([index] + roles).map { users[$0].permissions })
+    let roles = records[index].inheritedRoles
+    guard !roles.isEmpty else { return records[index].permissions }
+    return Permissions(merging: ([index] + roles).map { records[$0].permissions })
   }
 
   func isAdmin(_ index: Int) -> Bool {
@@ -181,9 +187,9 @@ struct UserTable: Sendable {
     allowing requested: UserRule
   ) throws(Failure) -> UserPermission? {
     guard let index = userIndex(named: name) else { throw Self.userNotFound(name) }
-    for role in [index] + users[index].inheritedRoles {
-      for rule in users[role].rules where rule.allows(requested) {
-        return UserPermission(rule, of: users[role].name)
+    for role in [index] + records[index].inheritedRoles {
+      for rule in records[role].rules where rule.allows(requested) {
+        return UserPermission(rule, of: records[role].name)
       }
     }
     return nil
@@ -191,9 +197,11 @@ struct UserTable: Sendable {
 
   /// Returns the lowest limit of this kind among the user and its roles, or `nil` if there is none.
   func limit(_ limit: UserRule.Limit, of index: Int) -> UInt64? {
-    var lowest = users[index].permissions.limits[limit]
-    for role in users[index].inheritedRoles {
-      if let value = users[role].permissions.limits[limit] { lowest = min(lowest ?? value, value) }
+    var lowest = records[index].permissions.limits[limit]
+    for role in records[index].inheritedRoles {
+      if let value = records[role].permissions.limits[limit] {
+        lowest = min(lowest ?? value, value)
+      }
     }
     return lowest
   }
@@ -204,7 +212,7 @@ struct UserTable: Sendable {
     let requests = limit(.requests, of: index)
     let bytes = limit(.bytes, of: index)
     guard requests != nil || bytes != nil else { return nil }
-    return RateLimits(user: users[index].id, requests: requests, bytes: bytes)
+    return RateLimits(user: records[index].id, requests: requests, bytes: bytes)
   }
 
   // MARK: Changes
@@ -281,27 +289,27 @@ struct UserTable: Sendable {
     let isEditedAdmin = edit?.user.permissions.isAdmin ?? false
     func isUsableAdmin(_ user: borrowing User) -> Bool {
       let inheritsAdmin = user.inheritedRoles.contains { role in
-        role == editedIndex ? isEditedAdmin : users[role].permissions.isAdmin
+        role == editedIndex ? isEditedAdmin : records[role].permissions.isAdmin
       }
       guard inheritsAdmin || user.permissions.isAdmin else { return false }
       return user.certificate == caller || user.tokens.contains { $0.expiry > time }
     }
     if let edit, isUsableAdmin(edit.user) { return true }
-    return indexesByName.contains { $0 != editedIndex && isUsableAdmin(users[$0]) }
+    return indexesByName.contains { $0 != editedIndex && isUsableAdmin(records[$0]) }
   }
 
   private func find(_ name: [UInt8]) throws(Failure) -> Edit {
     guard let index = userIndex(named: name) else { throw Self.userNotFound(name) }
-    return Edit(index: index, user: users[index])
+    return Edit(index: index, user: records[index])
   }
 
   private func findOrCreate(_ name: [UInt8]) throws(Failure) -> Edit {
-    if let index = userIndex(named: name) { return Edit(index: index, user: users[index]) }
+    if let index = userIndex(named: name) { return Edit(index: index, user: records[index]) }
     let user = User(id: lastUserID + 1, name: name)
     guard !credentials.contains(user.certificate) else {
       throw Self.invalidConfiguration("this user's certificate credential is in use as a token")
     }
-    return Edit(index: vacantIndexes.last ?? users.count, user: user)
+    return Edit(index: vacantIndexes.last ?? records.count, user: user)
   }
 
   private func setting(_ rules: [UserRule], of name: [UInt8]) throws(Failure) -> Edit {
@@ -313,7 +321,7 @@ struct UserTable: Sendable {
       guard let index = userIndex(named: roleName), roleName != name else {
         throw Self.userNotFound(roleName)
       }
-      guard users[index].inheritedRoles.isEmpty else {
+      guard records[index].inheritedRoles.isEmpty else {
         let text = String(decoding: roleName, as: UTF8.self)
         throw Self.invalidConfiguration("'\(text)' inherits from other users; list them directly")
       }
@@ -350,8 +358,8 @@ struct UserTable: Sendable {
 
   /// Returns the name of the first user that inherits from the user at `index`, if any.
   private func firstInheritor(of index: Int) -> String? {
-    let inheritor = indexesByName.first { users[$0].inheritedRoles.contains(index) }
-    return inheritor.map { String(decoding: users[$0].name, as: UTF8.self) }
+    let inheritor = indexesByName.first { records[$0].inheritedRoles.contains(index) }
+    return inheritor.map { String(decoding: records[$0].name, as: UTF8.self) }
   }
 
   private func removing(_ name: [UInt8]) throws(Failure) -> Edit {
@@ -412,7 +420,7 @@ struct UserTable: Sendable {
   }
 
   private func growth(from edit: Edit) -> Int {
-    edit.user.byteCount - (edit.index < users.count ? users[edit.index].byteCount : 0)
+    edit.user.byteCount - (edit.index < records.count ? records[edit.index].byteCount : 0)
   }
 
   /// Stores an edited user and updates the indexes.
@@ -420,21 +428,21 @@ struct UserTable: Sendable {
     let index = edit.index
     let user = edit.user
     byteCount += growth(from: edit)
-    if index == users.count {
-      users.append(Self.vacancy)
+    if index == records.count {
+      records.append(Self.vacancy)
       vacantIndexes.append(index)
     }
-    if users[index].id == 0 {
+    if records[index].id == 0 {
       vacantIndexes.removeLast()
       indexesByName.insert(index, at: position(of: user.name))
       lastUserID = user.id
     } else if user.id == 0 {
-      indexesByName.remove(at: position(of: users[index].name))
+      indexesByName.remove(at: position(of: records[index].name))
       vacantIndexes.append(index)
     }
-    if users[index].permissions.hasRateLimits { rateLimitedUserCount -= 1 }
+    if records[index].permissions.hasRateLimits { rateLimitedUserCount -= 1 }
     if user.permissions.hasRateLimits { rateLimitedUserCount += 1 }
-    users[index] = user
+    records[index] = user
     credentials.setEntries(user.credentialEntries(at: index), of: index)
   }
 
@@ -464,19 +472,19 @@ struct UserTable: Sendable {
   }
 
   private mutating func rebuildCredentials() {
-    credentials = CredentialIndex(indexesByName.flatMap { users[$0].credentialEntries(at: $0) })
+    credentials = CredentialIndex(indexesByName.flatMap { records[$0].credentialEntries(at: $0) })
   }
 
   /// Builds the derived state after the users have been decoded in name order.
   private mutating func buildIndexes() {
-    indexesByName = Array(users.indices)
-    for index in users.indices {
-      users[index].permissions = Permissions(users[index].rules)
-      for case .inherit(let name) in users[index].rules {
-        if let role = userIndex(named: name) { users[index].inheritedRoles.append(role) }
+    indexesByName = Array(records.indices)
+    for index in records.indices {
+      records[index].permissions = Permissions(records[index].rules)
+      for case .inherit(let name) in records[index].rules {
+        if let role = userIndex(named: name) { records[index].inheritedRoles.append(role) }
       }
-      if users[index].permissions.hasRateLimits { rateLimitedUserCount += 1 }
-      byteCount += users[index].byteCount
+      if records[index].permissions.hasRateLimits { rateLimitedUserCount += 1 }
+      byteCount += records[index].byteCount
     }
     rebuildCredentials()
   }
@@ -513,7 +521,7 @@ extension UserTable: WireCodable {
     lastChangeIndex = try input.read()
     for _ in 0..<(try input.read(UInt32.self)) {
       var user = User(id: try input.read(), name: try input.readUserName())
-      guard users.last.map({ KeyRecord.compare($0.name.span, user.name.span) < 0 }) ?? true else {
+      guard records.last.map({ KeyRecord.compare($0.name.span, user.name.span) < 0 }) ?? true else {
         throw .invalid("user sort order")
       }
       for _ in 0..<(try input.read(UInt16.self)) {
@@ -529,7 +537,7 @@ extension UserTable: WireCodable {
           )
         )
       }
-      users.append(user)
+      records.append(user)
     }
     buildIndexes()
   }
@@ -540,7 +548,7 @@ extension UserTable: WireCodable {
     output.append(littleEndian: lastChangeIndex)
     output.append(littleEndian: UInt32(indexesByName.count))
     for index in indexesByName {
-      let user = users[index]
+      let user = records[index]
       output.append(littleEndian: user.id)
       output.append(short: user.name)
       output.append(littleEndian: UInt16(user.rules.count))

@@ -99,7 +99,7 @@ extension ReplicatedState {
       grantWaiters(into: &output) { state, requestSlot in
         state.locks.entrySlots(requestSlot).allSatisfy { entrySlot in
           guard let entry = state.locks.entries[entrySlot] else { return false }
-          return state.locks.locks.withElement(entry.lock) {
+          return state.locks.records.withElement(entry.lock) {
             LockTable.admits($0, entry.mode, at: state.time.rawValue)
           }
         }
@@ -142,11 +142,11 @@ extension ReplicatedState {
     into output: inout AppliedOutput,
     where shouldGrant: (ReplicatedState, UInt32) -> Bool
   ) {
-    var next = locks.lockRequests.firstUsed(from: 0)
+    var next = locks.requests.firstUsed(from: 0)
     while let slot = next {
-      next = locks.lockRequests.firstUsed(from: slot + 1)
+      next = locks.requests.firstUsed(from: slot + 1)
       let requestSlot = UInt32(slot)
-      guard let request = locks.lockRequests[requestSlot], request.isWaiting,
+      guard let request = locks.requests[requestSlot], request.isWaiting,
         liveSession(SessionID(request.session)) != nil, shouldGrant(self, requestSlot)
       else { continue }
       let token = locks.grant(requestSlot, wasWaiting: true, at: time.rawValue)
@@ -203,13 +203,13 @@ extension ReplicatedState {
     guard case .cancelAcquire(let sequence) = command, let slot = caller.slot,
       let request = locks.findRequest(sequence: sequence.rawValue, session: caller.session.rawValue)
     else { return false }
-    return locks.lockRequests[request]?.deadline == 0
+    return locks.requests[request]?.deadline == 0
       && !sessions.withElement(slot) { $0.replies.contains(sequence.rawValue) }
   }
 
   private func applyInjectedBug(to caller: Caller, of command: Command) -> Caller {
     guard injectedBug == .nonOwnerReleasesLock, case .release(let release) = command,
-      let request = locks.findRequest(withToken: release.token).flatMap({ locks.lockRequests[$0] })
+      let request = locks.findRequest(withToken: release.token).flatMap({ locks.requests[$0] })
     else { return caller }
     return Caller(
       slot: request.sessionSlot,

@@ -42,13 +42,13 @@ extension LockTable {
     while let slot = enclosing.popLast() {
       for entrySlot in entrySlots(slot) {
         remainingVisits -= 1
-        let isNeeded = locks.withElement(entries.withElement(entrySlot) { $0.lock }) { lock in
+        let isNeeded = records.withElement(entries.withElement(entrySlot) { $0.lock }) { lock in
           let name = lock.name
           return lock.waiters.count > 0 || targets.contains { $0.name == name }
         }
         if isNeeded || remainingVisits == 0 { return true }
       }
-      let token = lockRequests.withElement(slot) { $0.parent }
+      let token = requests.withElement(slot) { $0.parent }
       if let parent = findRequest(withToken: token) { enclosing.append(parent) }
     }
     return false
@@ -62,10 +62,10 @@ extension LockTable {
     while token != 0, remainingVisits > 0, let slot = findRequest(withToken: token) {
       remainingVisits -= 1
       ancestors.insert(slot)
-      token = lockRequests[slot]?.parent ?? 0
+      token = requests[slot]?.parent ?? 0
     }
     for target in targets {
-      guard let slot = lock(named: target.name), let record = locks[slot] else { continue }
+      guard let slot = lock(named: target.name), let record = records[slot] else { continue }
       var used = record.weight(of: target.mode)
       forEachHolder(of: record) { entry, holder in
         let isOwner = holder.session == requester.session && holder.owner == requester.owner
@@ -86,7 +86,7 @@ extension LockTable {
   func findDeadlock(_ targets: [Acquire.Target], of requester: Requester) -> [WaitEdge]? {
     var graph = WaitForGraph()
     for target in targets {
-      guard let lock = lock(named: target.name), let last = locks[lock]?.waiters.last else {
+      guard let lock = lock(named: target.name), let last = records[lock]?.waiters.last else {
         continue
       }
       addWait(of: WaitForGraph.root, for: (lock, target.mode), after: last, requester, to: &graph)
@@ -98,8 +98,8 @@ extension LockTable {
     }
     return graph.findCycle()?.map { step in
       WaitEdge(
-        lock: locks[step.lock]?.name ?? [],
-        holder: lockRequests[step.requestSlot]?.session ?? 0
+        lock: records[step.lock]?.name ?? [],
+        holder: requests[step.requestSlot]?.session ?? 0
       )
     }
   }
@@ -107,7 +107,7 @@ extension LockTable {
   /// Adds the dependencies of a node's request to the graph.
   private func expand(_ node: Int, _ requester: Requester, in graph: inout WaitForGraph) {
     let slot = graph.nodes[node].requestSlot
-    guard !graph.nodes[node].isExpanded, let request = lockRequests[slot] else { return }
+    guard !graph.nodes[node].isExpanded, let request = requests[slot] else { return }
     graph.nodes[node].isExpanded = true
     guard !request.isWaiting else {
       // Examining each of the request's locks takes time even if that visits no other request, so
@@ -145,7 +145,7 @@ extension LockTable {
     to graph: inout WaitForGraph
   ) {
     let (lock, mode) = target
-    guard graph.remainingVisits > 0, let record = locks[lock] else { return }
+    guard graph.remainingVisits > 0, let record = records[lock] else { return }
     let hasBusyHolders = addHolders(of: lock, requester, to: &graph)
     if hasBusyHolders {
       graph.nodes[node].admissions.append((lock, record.capacity - record.weight(of: mode)))
@@ -160,7 +160,7 @@ extension LockTable {
     // before reaching it.
     for entrySlot in [record.waiters.first, previous] {
       guard let slot = entries[entrySlot]?.requestSlot else { continue }
-      let isMultiLock = lockRequests[slot]?.entryCount ?? 1 > 1
+      let isMultiLock = requests[slot]?.entryCount ?? 1 > 1
       graph.addPrerequisite(slot, to: node, label: isMultiLock ? lock : nil)
     }
   }
@@ -172,7 +172,7 @@ extension LockTable {
     to graph: inout WaitForGraph
   ) -> Bool {
     if let holders = graph.holders[lock] { return !holders.isEmpty }
-    guard let record = locks[lock] else { return false }
+    guard let record = records[lock] else { return false }
     var holders: [WaitForGraph.Holder] = []
     forEachHolder(of: record) { entry, _ in
       let node = graph.visit(entry.requestSlot)
@@ -190,7 +190,7 @@ extension LockTable {
   private func forEachHolder(of record: LockRecord, _ body: (LockQueueEntry, LockRequest) -> Bool) {
     var entrySlot = record.holders.last
     while let entry = entries[entrySlot, orNone: Self.none],
-      let request = lockRequests[entry.requestSlot], request.token > record.revokedThrough,
+      let request = requests[entry.requestSlot], request.token > record.revokedThrough,
       body(entry, request)
     {
       entrySlot = entry.previous

@@ -40,17 +40,17 @@ extension LockTable {
   }
 
   mutating func indexWaiter(of slot: UInt32) {
-    guard let request = lockRequests[slot] else { return }
+    guard let request = requests[slot] else { return }
     waiterIndex.setSlot(slot, forKey: Self.ownerKey(request, slot))
   }
 
   mutating func unindexWaiter(of slot: UInt32) {
-    guard let request = lockRequests[slot] else { return }
+    guard let request = requests[slot] else { return }
     waiterIndex.remove(Self.ownerKey(request, slot).span)
   }
 
   mutating func indexHolder(of slot: UInt32) {
-    guard let request = lockRequests[slot] else { return }
+    guard let request = requests[slot] else { return }
     holderIndex.setSlot(slot, forKey: Self.ownerKey(request, slot))
   }
 
@@ -103,34 +103,34 @@ extension LockTable {
 
   /// Returns the fencing token of the lock's newest unrevoked grant, or `nil` if there is none.
   func newestGrant(of lock: UInt32) -> UInt64? {
-    guard let lock = locks[lock], let entry = entries[lock.holders.last, orNone: Self.none],
-      let token = lockRequests[entry.requestSlot]?.token, token > lock.revokedThrough
+    guard let lock = records[lock], let entry = entries[lock.holders.last, orNone: Self.none],
+      let token = requests[entry.requestSlot]?.token, token > lock.revokedThrough
     else { return nil }
     return token
   }
 
   /// Returns `false` if the lock's grants up to `token` are known to have ended.
   func mayHaveGrant(of lock: UInt32, through token: UInt64) -> Bool {
-    guard let lock = locks[lock], let entry = entries[lock.holders.first, orNone: Self.none],
-      let oldestToken = lockRequests[entry.requestSlot]?.token
+    guard let lock = records[lock], let entry = entries[lock.holders.first, orNone: Self.none],
+      let oldestToken = requests[entry.requestSlot]?.token
     else { return false }
     return oldestToken <= token && token > lock.revokedThrough
   }
 
   /// Returns the request of the lock's first holder if its grant was revoked.
   func firstRevokedRequest(of lock: UInt32) -> UInt32? {
-    guard let lock = locks[lock], let entry = entries[lock.holders.first, orNone: Self.none],
-      let token = lockRequests[entry.requestSlot]?.token, token <= lock.revokedThrough
+    guard let lock = records[lock], let entry = entries[lock.holders.first, orNone: Self.none],
+      let token = requests[entry.requestSlot]?.token, token <= lock.revokedThrough
     else { return nil }
     return entry.requestSlot
   }
 
   /// Returns whether any of a granted request's locks has been revoked, which ends the grant.
   func isRevoked(_ requestSlot: UInt32) -> Bool {
-    guard let request = lockRequests[requestSlot] else { return true }
+    guard let request = requests[requestSlot] else { return true }
     var entrySlot = request.firstEntry
     while let entry = entries[entrySlot, orNone: Self.none] {
-      if locks.withElement(entry.lock, { request.token <= $0.revokedThrough }) { return true }
+      if records.withElement(entry.lock, { request.token <= $0.revokedThrough }) { return true }
       entrySlot = entry.nextInRequest
     }
     return false

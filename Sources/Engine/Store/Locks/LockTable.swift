@@ -16,7 +16,7 @@ struct LockRecord: SlotElement {
   /// The number of waiters that are also waiting for other locks.
   var multiLockWaiters = 0
   /// The earliest time the lock can be granted again, set when a holder loses its grant.
-  var lockDelayDeadline: UInt64 = 0
+  var delayDeadline: UInt64 = 0
   /// The ID of the former holder's user, whose lock quota is charged for this record until the lock
   /// delay's timer fires, or `nil` if no user is charged.
   var delayUser: UInt64?
@@ -85,8 +85,8 @@ struct LockTable: Sendable {
   /// For comparison, deleting a key costs one step.
   static var stepsPerLock: Int { 2 }
 
-  var locks: SlotTable<LockRecord>
-  var lockRequests: SlotTable<LockRequest>
+  var records: SlotTable<LockRecord>
+  var requests: SlotTable<LockRequest>
   var entries: SlotTable<LockQueueEntry>
   /// An index from lock names to lock slots.
   var names = RecordTree()
@@ -109,8 +109,8 @@ struct LockTable: Sendable {
   var claimCursors = ClaimCursors()
 
   init(lastToken: UInt64 = 0) {
-    locks = SlotTable(kind: 0)
-    lockRequests = SlotTable(kind: 1)
+    records = SlotTable(kind: 0)
+    requests = SlotTable(kind: 1)
     entries = SlotTable(kind: 0)
     self.lastToken = lastToken
   }
@@ -122,7 +122,7 @@ struct LockTable: Sendable {
 
   /// Returns the slot of the request's entry for `lock`, or `nil` if it has none.
   func findEntry(of requestSlot: UInt32, in lock: UInt32) -> UInt32? {
-    var entrySlot = lockRequests[requestSlot]?.firstEntry ?? Self.none
+    var entrySlot = requests[requestSlot]?.firstEntry ?? Self.none
     while let current = entries[entrySlot, orNone: Self.none] {
       if current.lock == lock { return entrySlot }
       entrySlot = current.nextInRequest
@@ -133,7 +133,7 @@ struct LockTable: Sendable {
   /// Returns the slots of a request's entries, in the order the locks were requested.
   func entrySlots(_ requestSlot: UInt32) -> [UInt32] {
     var result: [UInt32] = []
-    var entrySlot = lockRequests[requestSlot]?.firstEntry ?? Self.none
+    var entrySlot = requests[requestSlot]?.firstEntry ?? Self.none
     while let current = entries[entrySlot, orNone: Self.none] {
       result.append(entrySlot)
       entrySlot = current.nextInRequest
@@ -143,7 +143,7 @@ struct LockTable: Sendable {
 
   /// Returns whether the lock can accept a holder in the given mode, ignoring any waiters.
   static func admits(_ lock: borrowing LockRecord, _ mode: Acquire.Mode, at time: UInt64) -> Bool {
-    guard lock.lockDelayDeadline <= time else { return false }
+    guard lock.delayDeadline <= time else { return false }
     switch mode {
     case .exclusive, .claim: return lock.holders.count == 0
     case .shared: return !lock.isExclusive
@@ -164,7 +164,7 @@ struct LockTable: Sendable {
   func isFree(_ targets: [Acquire.Target], at time: UInt64) -> Bool {
     for target in targets {
       guard let slot = lock(named: target.name) else { continue }
-      let isFree = locks.withElement(slot) { lock in
+      let isFree = records.withElement(slot) { lock in
         lock.waiters.count == 0 && Self.admits(lock, target.mode, at: time)
       }
       guard isFree else { return false }
@@ -176,7 +176,7 @@ struct LockTable: Sendable {
   /// `true`.
   mutating func add(_ request: LockRequest, _ targets: [Acquire.Target], isGranted: Bool) -> UInt32
   {
-    let slot = lockRequests.insert { _ in request }
+    let slot = requests.insert { _ in request }
     var previous = Self.none
     for target in targets {
       let lock = lock(named: target.name) ?? createLock(target)
@@ -184,14 +184,14 @@ struct LockTable: Sendable {
         LockQueueEntry(requestSlot: slot, lock: lock, mode: target.mode)
       }
       if previous == Self.none {
-        lockRequests.update(slot) { $0.firstEntry = entrySlot }
+        requests.update(slot) { $0.firstEntry = entrySlot }
       } else {
         entries.update(previous) { $0.nextInRequest = entrySlot }
       }
       previous = entrySlot
       if !isGranted { enqueue(entrySlot, in: lock, isMultiLock: targets.count > 1) }
     }
-    lockRequests.update(slot) { $0.entryCount = targets.count }
+    requests.update(slot) { $0.entryCount = targets.count }
     indexRequest(request, in: slot)
     if !isGranted { indexWaiter(of: slot) }
     indexChild(request, in: slot)
@@ -201,7 +201,7 @@ struct LockTable: Sendable {
   private mutating func createLock(_ target: Acquire.Target) -> UInt32 {
     var totalPermits: UInt32 = 0
     if case .permits(_, let permits) = target.mode { totalPermits = permits }
-    let slot = locks.insert { _ in LockRecord(name: target.name, totalPermits: totalPermits) }
+    let slot = records.insert { _ in LockRecord(name: target.name, totalPermits: totalPermits) }
     names.setSlot(slot, forKey: target.name)
     return slot
   }
@@ -209,19 +209,19 @@ struct LockTable: Sendable {
   private mutating func enqueue(_ entrySlot: UInt32, in lock: UInt32, isMultiLock: Bool) {
     if entries[entrySlot]?.mode == .claim { claimWaiterCount += 1 }
     var list =
-      locks.update(lock) { lock in
+      records.update(lock) { lock in
         if isMultiLock { lock.multiLockWaiters += 1 }
         return lock.waiters
       } ?? LockEntryList()
     append(entrySlot, to: &list)
-    locks.update(lock) { $0.waiters = list }
+    records.update(lock) { $0.waiters = list }
   }
 
   /// Grants all of a request's locks and returns the new fencing token.
   mutating func grant(_ requestSlot: UInt32, wasWaiting: Bool, at time: UInt64) -> UInt64 {
     lastToken += 1
     let token = lastToken
-    let isMultiLock = lockRequests.update(requestSlot) { request in
+    let isMultiLock = requests.update(requestSlot) { request in
       request.token = token
       request.startTime = time
       return request.entryCount > 1
@@ -230,12 +230,12 @@ struct LockTable: Sendable {
       guard let (lock, mode) = entries[entrySlot].map({ ($0.lock, $0.mode) }) else { continue }
       if wasWaiting { removeFromQueue(entrySlot, of: lock, isMultiLock: isMultiLock == true) }
       var holders =
-        locks.update(lock) { lock in
+        records.update(lock) { lock in
           lock.addHolder(mode)
           return lock.holders
         } ?? LockEntryList()
       append(entrySlot, to: &holders)
-      locks.update(lock) { $0.holders = holders }
+      records.update(lock) { $0.holders = holders }
     }
     grants.setSlot(requestSlot, forKey: token.bigEndianBytes)
     indexHolder(of: requestSlot)
@@ -245,7 +245,7 @@ struct LockTable: Sendable {
 
   /// Moves a waiting claim to a new lock named `key`, grants it, and returns the fencing token.
   mutating func grantClaim(_ requestSlot: UInt32, on key: [UInt8], at time: UInt64) -> UInt64 {
-    let entrySlot = lockRequests.withElement(requestSlot) { $0.firstEntry }
+    let entrySlot = requests.withElement(requestSlot) { $0.firstEntry }
     let queue = entries.withElement(entrySlot) { $0.lock }
     removeFromQueue(entrySlot, of: queue, isMultiLock: false)
     unindexWaiter(of: requestSlot)
@@ -257,40 +257,40 @@ struct LockTable: Sendable {
   private mutating func removeFromQueue(_ entrySlot: UInt32, of lock: UInt32, isMultiLock: Bool) {
     if entries[entrySlot]?.mode == .claim { claimWaiterCount -= 1 }
     var waiters =
-      locks.update(lock) { lock in
+      records.update(lock) { lock in
         if isMultiLock { lock.multiLockWaiters -= 1 }
         return lock.waiters
       } ?? LockEntryList()
     unlink(entrySlot, from: &waiters)
-    locks.update(lock) { $0.waiters = waiters }
+    records.update(lock) { $0.waiters = waiters }
   }
 
   /// Removes an entry from its request and its lock, and returns whether the request is now empty.
   mutating func remove(_ entrySlot: UInt32) -> Bool {
-    guard let removed = entries[entrySlot], let request = lockRequests[removed.requestSlot] else {
+    guard let removed = entries[entrySlot], let request = requests[removed.requestSlot] else {
       return true
     }
     if request.isWaiting {
       removeFromQueue(entrySlot, of: removed.lock, isMultiLock: request.entryCount > 1)
     } else {
       var holders =
-        locks.update(removed.lock) { lock in
+        records.update(removed.lock) { lock in
           lock.removeHolder(removed.mode)
           return lock.holders
         } ?? LockEntryList()
       unlink(entrySlot, from: &holders)
-      locks.update(removed.lock) { $0.holders = holders }
+      records.update(removed.lock) { $0.holders = holders }
     }
     detach(entrySlot, removed)
     entries.remove(entrySlot)
-    return lockRequests[removed.requestSlot]?.firstEntry == Self.none
+    return requests[removed.requestSlot]?.firstEntry == Self.none
   }
 
   /// Unlinks an entry from its request's entry list.
   private mutating func detach(_ entrySlot: UInt32, _ removed: LockQueueEntry) {
-    guard let first = lockRequests[removed.requestSlot]?.firstEntry else { return }
+    guard let first = requests[removed.requestSlot]?.firstEntry else { return }
     guard first != entrySlot else {
-      lockRequests.update(removed.requestSlot) { $0.firstEntry = removed.nextInRequest }
+      requests.update(removed.requestSlot) { $0.firstEntry = removed.nextInRequest }
       return
     }
     var current = first
@@ -302,8 +302,8 @@ struct LockTable: Sendable {
 
   /// Removes a request that has no entries left.
   mutating func removeEmptyRequest(_ requestSlot: UInt32) {
-    if lockRequests[requestSlot]?.isWaiting == true { unindexWaiter(of: requestSlot) }
-    guard let removed = lockRequests.remove(requestSlot) else { return }
+    if requests[requestSlot]?.isWaiting == true { unindexWaiter(of: requestSlot) }
+    guard let removed = requests.remove(requestSlot) else { return }
     if !removed.isWaiting {
       grants.remove(removed.token.bigEndianBytes.span)
       unindexHolder(removed, in: requestSlot)
@@ -314,9 +314,9 @@ struct LockTable: Sendable {
 
   /// Returns whether a waiting request is at the head of every queue and every lock admits it.
   func canGrant(_ requestSlot: UInt32, at time: UInt64) -> Bool {
-    var entrySlot = lockRequests[requestSlot]?.firstEntry ?? Self.none
+    var entrySlot = requests[requestSlot]?.firstEntry ?? Self.none
     while let current = entries[entrySlot, orNone: Self.none] {
-      let isAdmitted = locks.withElement(current.lock) { lock in
+      let isAdmitted = records.withElement(current.lock) { lock in
         lock.waiters.first == entrySlot && Self.admits(lock, current.mode, at: time)
       }
       // A claim also needs a key, so `grantClaims` handles it.
@@ -345,16 +345,16 @@ struct LockTable: Sendable {
   ) -> [UInt32] {
     var granted: [UInt32] = []
     while let lock = pendingLocks.last {
-      guard let first = locks[lock]?.waiters.first else {
+      guard let first = records[lock]?.waiters.first else {
         pendingLocks.removeLast()
         continue
       }
       if let requestSlot = entries[first, orNone: Self.none]?.requestSlot,
         canGrant(requestSlot, at: time),
-        sessions.liveSlot(of: lockRequests[requestSlot]?.session ?? 0, at: time) != nil
+        sessions.liveSlot(of: requests[requestSlot]?.session ?? 0, at: time) != nil
       {
         guard steps > 0 else { return granted }
-        let entryCount = lockRequests[requestSlot]?.entryCount ?? 1
+        let entryCount = requests[requestSlot]?.entryCount ?? 1
         steps -= Self.stepsPerLock * entryCount
         let isMultiLock = entryCount > 1
         _ = grant(requestSlot, wasWaiting: true, at: time)
@@ -379,12 +379,12 @@ struct LockTable: Sendable {
     at time: UInt64,
     _ keyspace: borrowing MVCCStore
   ) {
-    guard let lock = locks[slot], lock.holders.count == 0, lock.waiters.count == 0,
-      lock.lockDelayDeadline <= time, lock.delayUser == nil
+    guard let lock = records[slot], lock.holders.count == 0, lock.waiters.count == 0,
+      lock.delayDeadline <= time, lock.delayUser == nil
     else { return }
     names.remove(lock.name.span)
     claimCursors.didRemoveLock(named: lock.name, in: keyspace)
-    locks.remove(slot)
+    records.remove(slot)
   }
 
   private mutating func append(_ entrySlot: UInt32, to list: inout LockEntryList) {

@@ -53,7 +53,7 @@ extension ReplicatedState {
   func requireOwnership(of fences: [Fence], by caller: Caller) throws(Failure) {
     for fence in fences {
       let session = locks.findRequest(withToken: fence.token)
-        .flatMap { locks.lockRequests[$0]?.session }
+        .flatMap { locks.requests[$0]?.session }
       guard session == caller.session.rawValue else {
         throw Failure(.lockNotHeld, bytes: fence.lock)
       }
@@ -98,7 +98,7 @@ extension ReplicatedState {
   func claimQueues(affectedBy changedLocks: [UInt32]) -> Set<UInt32> {
     guard locks.claimWaiterCount > 0 else { return [] }
     return Set(
-      changedLocks.compactMap { locks.locks[$0].flatMap { locks.claimQueue(for: $0.name) } }
+      changedLocks.compactMap { locks.records[$0].flatMap { locks.claimQueue(for: $0.name) } }
     )
   }
 
@@ -107,7 +107,7 @@ extension ReplicatedState {
     for queue in queues.sorted() {
       var lastKey: [UInt8]?
       while let (requestSlot, prefix) = nextClaim(in: queue) {
-        guard stepsLeft > 0, locks.locks.hasCapacityForBatch else {
+        guard stepsLeft > 0, locks.records.hasCapacityForBatch else {
           scheduleAdvance(for: queue)
           break
         }
@@ -124,10 +124,10 @@ extension ReplicatedState {
 
   /// Returns the first waiter of a lock and the lock's name, if it is a claim that may proceed.
   private func nextClaim(in queue: UInt32) -> (requestSlot: UInt32, prefix: [UInt8])? {
-    guard let lock = locks.locks[queue],
+    guard let lock = locks.records[queue],
       let entry = locks.entries[lock.waiters.first, orNone: LockTable.none], entry.mode == .claim,
       LockTable.admits(lock, .claim, at: time.rawValue),
-      let session = locks.lockRequests[entry.requestSlot]?.session,
+      let session = locks.requests[entry.requestSlot]?.session,
       liveSession(SessionID(session)) != nil
     else { return nil }
     return (entry.requestSlot, lock.name)
@@ -199,11 +199,11 @@ extension ReplicatedState {
   private mutating func scheduleClaims(in queue: UInt32, after delay: UInt64) {
     let now = time.rawValue
     let dueTime = now.addingSaturating(delay)
-    let scheduledTime = locks.locks.withElement(queue) { $0.claimTimer }
+    let scheduledTime = locks.records.withElement(queue) { $0.claimTimer }
     guard scheduledTime <= now || dueTime < scheduledTime else { return }
     let fireTime = min(dueTime, now.addingSaturating(Self.maxDueTimerDelay))
-    locks.locks.update(queue) { $0.claimTimer = fireTime }
-    schedule(Timer(time: fireTime, kind: .lockAdvance, id: locks.locks.id(ofSlot: queue)))
+    locks.records.update(queue) { $0.claimTimer = fireTime }
+    schedule(Timer(time: fireTime, kind: .lockAdvance, id: locks.records.id(ofSlot: queue)))
   }
 }
 
@@ -217,9 +217,9 @@ extension LockTable {
 
   /// Returns the state to report for a request that has been granted.
   func grantState(of requestSlot: UInt32) -> LockState {
-    let (token, first) = lockRequests.withElement(requestSlot) { ($0.token, $0.firstEntry) }
+    let (token, first) = requests.withElement(requestSlot) { ($0.token, $0.firstEntry) }
     guard let entry = entries[first, orNone: Self.none], entry.mode == .claim,
-      let key = locks[entry.lock]?.name
+      let key = records[entry.lock]?.name
     else { return .granted(token: token) }
     return .claimed(token: token, key: key)
   }

@@ -17,7 +17,7 @@ extension ReplicatedState {
     if let failure = shortage(of: .locks, for: caller.principal, user: user, margin: margin) {
       throw failure
     }
-    guard locks.locks.hasCapacityForBatch, locks.entries.hasCapacityForBatch else {
+    guard locks.records.hasCapacityForBatch, locks.entries.hasCapacityForBatch else {
       throw Resource.locks.failure(.table, limit: locks.entries.count)
     }
     let now = time.rawValue
@@ -45,7 +45,7 @@ extension ReplicatedState {
       return output.reply(.lock(locks.grantState(of: requestSlot)))
     }
     if deadline != .max {
-      let id = locks.lockRequests.id(ofSlot: requestSlot)
+      let id = locks.requests.id(ofSlot: requestSlot)
       schedule(Timer(time: deadline, kind: .lockWaitTimeout, id: id))
     }
     let position = queuePosition(of: requestSlot)
@@ -57,7 +57,7 @@ extension ReplicatedState {
   private func validateTargets(_ targets: [Acquire.Target]) throws(Failure) {
     for (index, target) in targets.enumerated() {
       if let lock = locks.lock(named: target.name) {
-        guard locks.locks.withElement(lock, { LockTable.isCompatible($0, target.mode) }) else {
+        guard locks.records.withElement(lock, { LockTable.isCompatible($0, target.mode) }) else {
           throw Failure(.lockModeMismatch, bytes: target.name)
         }
       }
@@ -71,7 +71,7 @@ extension ReplicatedState {
   private func requester(of acquire: Acquire, by caller: Caller) -> LockTable.Requester {
     let session = caller.session.rawValue
     let parentSlot = acquire.parent == 0 ? nil : locks.findRequest(withToken: acquire.parent)
-    let holdsParent = parentSlot.flatMap { locks.lockRequests[$0]?.session } == session
+    let holdsParent = parentSlot.flatMap { locks.requests[$0]?.session } == session
     return LockTable.Requester(
       session: session,
       owner: acquire.owner,
@@ -87,7 +87,7 @@ extension ReplicatedState {
   ) throws(Failure) {
     let mayDeadlock = locks.mayDeadlock(acquire.targets, of: requester)
     if mayDeadlock {
-      commandWork.charge(steps: 2 * min(locks.lockRequests.count, LockTable.maxDeadlockVisits))
+      commandWork.charge(steps: 2 * min(locks.requests.count, LockTable.maxDeadlockVisits))
       if let name = locks.findHeldTarget(acquire.targets, of: requester) {
         throw Failure(.lockAlreadyHeld, bytes: name)
       }
@@ -122,7 +122,7 @@ extension ReplicatedState {
         sequence: caller.sequence.rawValue,
         session: caller.session.rawValue
       ),
-      let isWaiting = locks.lockRequests[requestSlot]?.isWaiting
+      let isWaiting = locks.requests[requestSlot]?.isWaiting
     else { return nil }
     if isWaiting { return .waiting(ahead: queuePosition(of: requestSlot)) }
     return locks.isRevoked(requestSlot) ? nil : locks.grantState(of: requestSlot)
@@ -132,7 +132,7 @@ extension ReplicatedState {
     var maxAhead = 0
     for entrySlot in locks.entrySlots(requestSlot) {
       guard let lock = locks.entries[entrySlot]?.lock else { continue }
-      maxAhead = max(maxAhead, locks.locks.withElement(lock) { $0.waiters.count - 1 })
+      maxAhead = max(maxAhead, locks.records.withElement(lock) { $0.waiters.count - 1 })
     }
     return UInt64(maxAhead)
   }
@@ -143,7 +143,7 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) throws(Failure) {
     guard let requestSlot = locks.findRequest(withToken: release.token),
-      locks.lockRequests[requestSlot]?.session == caller.session.rawValue, caller.slot != nil,
+      locks.requests[requestSlot]?.session == caller.session.rawValue, caller.slot != nil,
       !locks.isRevoked(requestSlot)
     else { throw Failure(.lockNotHeld, bytes: release.name) }
     guard !release.name.isEmpty else {
@@ -161,7 +161,7 @@ extension ReplicatedState {
   /// Returns the caller as if it had sent its request in the dedicated session of a grant.
   func holder(of fence: Fence, for caller: Caller) throws(Failure) -> Caller {
     guard isFenceValid(fence), let slot = locks.findRequest(withToken: fence.token),
-      let request = locks.lockRequests[slot]
+      let request = locks.requests[slot]
     else { throw Failure(.lockNotHeld, bytes: fence.lock) }
     if let code = authorizationError(for: caller.principal, sessionSlot: request.sessionSlot) {
       throw Failure(code)
@@ -185,7 +185,7 @@ extension ReplicatedState {
     guard sequence < caller.sequence else { throw Failure(.malformed) }
     let session = caller.session.rawValue
     if let requestSlot = locks.findRequest(sequence: sequence.rawValue, session: session) {
-      if locks.lockRequests.withElement(requestSlot, { $0.isWaiting }) {
+      if locks.requests.withElement(requestSlot, { $0.isWaiting }) {
         resolve(requestSlot, .failure(Failure(.lockCancelled)), into: &output)
       }
       // The client has never used the grant, so there is no work for a lock delay to outlast.
@@ -210,10 +210,10 @@ extension ReplicatedState {
 
   private func heldLocks(ofGrant token: UInt64, in session: SessionID) -> [[UInt8]] {
     guard let requestSlot = locks.findRequest(withToken: token),
-      locks.lockRequests[requestSlot]?.session == session.rawValue, !locks.isRevoked(requestSlot)
+      locks.requests[requestSlot]?.session == session.rawValue, !locks.isRevoked(requestSlot)
     else { return [] }
     return locks.entrySlots(requestSlot).map { entrySlot in
-      locks.locks.withElement(locks.entries.withElement(entrySlot) { $0.lock }) { $0.name }
+      locks.records.withElement(locks.entries.withElement(entrySlot) { $0.lock }) { $0.name }
     }
   }
 
@@ -228,7 +228,7 @@ extension ReplicatedState {
     guard locks.mayHaveGrant(of: lock, through: knownToken) else {
       throw Failure(.conditionFailed, detail: newestToken)
     }
-    locks.locks.update(lock) { $0.revokedThrough = min(knownToken, newestToken) }
+    locks.records.update(lock) { $0.revokedThrough = min(knownToken, newestToken) }
     removeRevokedGrants(lock, into: &output)
     output.reply(.done)
   }
@@ -245,7 +245,7 @@ extension ReplicatedState {
         scheduleAdvance(for: lock)
         return advanceQueues(otherLocks, into: &output)
       }
-      if let request = locks.lockRequests[requestSlot], let name = locks.locks[lock]?.name {
+      if let request = locks.requests[requestSlot], let name = locks.records[lock]?.name {
         stepsLeft -= LockTable.stepsPerLock * request.entryCount
         output.push(
           .lockLost(token: request.token, name: name),
@@ -259,9 +259,9 @@ extension ReplicatedState {
   }
 
   mutating func scheduleAdvance(for lock: UInt32) {
-    guard locks.locks[lock]?.isAdvanceDue == false else { return }
-    locks.locks.update(lock) { $0.isAdvanceDue = true }
-    let id = locks.locks.id(ofSlot: lock)
+    guard locks.records[lock]?.isAdvanceDue == false else { return }
+    locks.records.update(lock) { $0.isAdvanceDue = true }
+    let id = locks.records.id(ofSlot: lock)
     timers.insert(Timer(time: time.rawValue, kind: .lockAdvance, id: id))
   }
 
@@ -269,7 +269,7 @@ extension ReplicatedState {
   func isFenceValid(_ fence: Fence) -> Bool {
     guard let requestSlot = locks.findRequest(withToken: fence.token),
       let lock = locks.lock(named: fence.lock), locks.findEntry(of: requestSlot, in: lock) != nil,
-      !locks.isRevoked(requestSlot), let session = locks.lockRequests[requestSlot]?.session
+      !locks.isRevoked(requestSlot), let session = locks.requests[requestSlot]?.session
     else { return false }
     return liveSession(SessionID(session)) != nil
   }
@@ -329,7 +329,7 @@ extension ReplicatedState {
     _ reply: Reply,
     into output: inout AppliedOutput
   ) {
-    guard let request = locks.lockRequests[requestSlot] else { return }
+    guard let request = locks.requests[requestSlot] else { return }
     let bytes = reply.encoded()
     _ = updateReplies(of: request.sessionSlot) { session in
       // Replace the unacknowledged reply so that a retry receives the final result.
@@ -359,7 +359,7 @@ extension ReplicatedState {
       keyspace: keyspace
     )
     for requestSlot in granted {
-      let token = locks.lockRequests[requestSlot]?.token ?? 0
+      let token = locks.requests[requestSlot]?.token ?? 0
       resolve(requestSlot, .lock(.granted(token: token)), into: &output)
     }
     for lock in Set(pendingLocks).sorted() { scheduleAdvance(for: lock) }
@@ -384,14 +384,14 @@ extension ReplicatedState {
 
   /// Removes a request and returns its locks, whose queues the caller must advance.
   private mutating func detachLockRequest(_ requestSlot: UInt32, appliesDelay: Bool) -> [UInt32] {
-    guard let removed = locks.lockRequests[requestSlot] else { return [] }
+    guard let removed = locks.requests[requestSlot] else { return [] }
     var releasedLocks: [UInt32] = []
     let delayDeadline =
       appliesDelay && !removed.isWaiting ? time.rawValue.addingSaturating(removed.lockDelay) : 0
     for entrySlot in locks.entrySlots(requestSlot) {
       guard let lock = locks.entries[entrySlot]?.lock else { continue }
       releasedLocks.append(lock)
-      let isRevoked = locks.locks.withElement(lock) { removed.token <= $0.revokedThrough }
+      let isRevoked = locks.records.withElement(lock) { removed.token <= $0.revokedThrough }
       if delayDeadline > time.rawValue, !isRevoked {
         let user = sessions.withElement(removed.sessionSlot) { $0.user }
         applyLockDelay(lock, until: delayDeadline, charging: user)
@@ -405,17 +405,17 @@ extension ReplicatedState {
   }
 
   private mutating func releaseQuota(_ entryCount: Int, of requestSlot: UInt32) {
-    let slot = locks.lockRequests.withElement(requestSlot) { $0.sessionSlot }
+    let slot = locks.requests.withElement(requestSlot) { $0.sessionSlot }
     quotas.charge(-entryCount, of: .locks, to: sessions.withElement(slot) { $0.user })
   }
 
   private mutating func applyLockDelay(_ lock: UInt32, until: UInt64, charging user: UInt64) {
-    if locks.locks[lock]?.delayUser == nil {
-      locks.locks.update(lock) { $0.delayUser = user }
+    if locks.records[lock]?.delayUser == nil {
+      locks.records.update(lock) { $0.delayUser = user }
       quotas.charge(1, of: .locks, to: user)
-      timers.insert(Timer(time: until, kind: .lockDelay, id: locks.locks.id(ofSlot: lock)))
+      timers.insert(Timer(time: until, kind: .lockDelay, id: locks.records.id(ofSlot: lock)))
     }
-    locks.locks.update(lock) { $0.lockDelayDeadline = max($0.lockDelayDeadline, until) }
+    locks.records.update(lock) { $0.delayDeadline = max($0.delayDeadline, until) }
   }
 
   private mutating func link(_ requestSlot: UInt32, to session: UInt32) {
@@ -426,14 +426,14 @@ extension ReplicatedState {
         session.lockRequestCount += 1
         return next
       } ?? LockTable.none
-    locks.lockRequests.update(requestSlot) { $0.nextInSession = next }
+    locks.requests.update(requestSlot) { $0.nextInSession = next }
     if next != LockTable.none {
-      locks.lockRequests.update(next) { $0.previousInSession = requestSlot }
+      locks.requests.update(next) { $0.previousInSession = requestSlot }
     }
   }
 
   private mutating func unlink(_ requestSlot: UInt32) {
-    guard let removed = locks.lockRequests[requestSlot] else { return }
+    guard let removed = locks.requests[requestSlot] else { return }
     let previous = removed.previousInSession
     let next = removed.nextInSession
     _ = sessions.update(removed.sessionSlot) { session in
@@ -441,21 +441,21 @@ extension ReplicatedState {
       if previous == LockTable.none { session.firstLockRequest = next }
     }
     if previous != LockTable.none {
-      locks.lockRequests.update(previous) { $0.nextInSession = next }
+      locks.requests.update(previous) { $0.nextInSession = next }
     }
     if next != LockTable.none {
-      locks.lockRequests.update(next) { $0.previousInSession = previous }
+      locks.requests.update(next) { $0.previousInSession = previous }
     }
   }
 
   /// Fails a waiting lock request that has reached its deadline.
   mutating func expireWait(_ timer: Timer, into output: inout AppliedOutput) {
-    guard let requestSlot = locks.lockRequests.slot(of: timer.id),
-      locks.lockRequests[requestSlot]?.isWaiting == true
+    guard let requestSlot = locks.requests.slot(of: timer.id),
+      locks.requests[requestSlot]?.isWaiting == true
     else { return }
     // `processTimers` charges a timer the same regardless of its request's size, so charge here for
     // each lock after the first.
-    let entryCount = locks.lockRequests.withElement(requestSlot) { $0.entryCount }
+    let entryCount = locks.requests.withElement(requestSlot) { $0.entryCount }
     stepsLeft -= LockTable.stepsPerLock * (entryCount - 1)
     resolve(requestSlot, .failure(Failure(.lockTimedOut)), into: &output)
     removeLockRequest(requestSlot, appliesDelay: false, into: &output)
@@ -463,16 +463,16 @@ extension ReplicatedState {
 
   /// Resumes processing a lock after its lock delay ends or an earlier entry ran out of steps.
   mutating func handleLockTimer(_ timer: Timer, into output: inout AppliedOutput) {
-    guard let lock = locks.locks.slot(of: timer.id) else { return }
-    let (user, deadline) = locks.locks.withElement(lock) { ($0.delayUser, $0.lockDelayDeadline) }
+    guard let lock = locks.records.slot(of: timer.id) else { return }
+    let (user, deadline) = locks.records.withElement(lock) { ($0.delayUser, $0.delayDeadline) }
     if timer.kind == .lockDelay, deadline > timer.time {
       return timers.insert(Timer(time: deadline, kind: .lockDelay, id: timer.id))
     }
     if let user, timer.kind == .lockDelay {
-      locks.locks.update(lock) { $0.delayUser = nil }
+      locks.records.update(lock) { $0.delayUser = nil }
       quotas.charge(-1, of: .locks, to: user)
     }
-    if timer.kind == .lockAdvance { locks.locks.update(lock) { $0.isAdvanceDue = false } }
+    if timer.kind == .lockAdvance { locks.records.update(lock) { $0.isAdvanceDue = false } }
     // Always allow at least one step to guarantee progress.
     stepsLeft = max(stepsLeft, 1)
     removeRevokedGrants(lock, into: &output)

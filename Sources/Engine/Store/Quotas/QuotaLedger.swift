@@ -77,9 +77,9 @@ struct QuotaLedger: Sendable {
   /// Opens, closes, and reclassifies accounts to match the user table.
   mutating func reconcile(with table: UserTable) {
     let lastUser = accounts.last?.user ?? 0
-    accounts.removeAll { table.users[$0.index].id != $0.user }
-    let added = table.users.indices.filter { table.users[$0].id > lastUser }
-    accounts += added.map { Account(user: table.users[$0].id, index: $0) }
+    accounts.removeAll { table[$0.index].id != $0.user }
+    let added = table.records.indices.filter { table[$0].id > lastUser }
+    accounts += added.map { Account(user: table[$0].id, index: $0) }
       .sorted { $0.user < $1.user }
     total = anonymous
     ordinary = Usage()

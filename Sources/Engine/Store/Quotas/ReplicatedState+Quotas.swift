@@ -90,13 +90,13 @@ extension ReplicatedState {
     for slot in 0..<UInt32(leases.slots.slotCount) {
       if let lease = leases[slot] { ledger.charge(1, of: .leases, to: lease.user) }
     }
-    for slot in 0..<UInt32(locks.lockRequests.slotCount) {
-      guard let request = locks.lockRequests[slot] else { continue }
+    for slot in 0..<UInt32(locks.requests.slotCount) {
+      guard let request = locks.requests[slot] else { continue }
       let user = sessions.withElement(request.sessionSlot) { $0.user }
       ledger.charge(locks.entrySlots(slot).count, of: .locks, to: user)
     }
-    for slot in 0..<UInt32(locks.locks.slotCount) {
-      if let user = locks.locks[slot]?.delayUser { ledger.charge(1, of: .locks, to: user) }
+    for slot in 0..<UInt32(locks.records.slotCount) {
+      if let user = locks.records[slot]?.delayUser { ledger.charge(1, of: .locks, to: user) }
     }
     replyCache.forEachReply { user, byteCount in
       ledger.chargeOneShot(1, byteCount: byteCount, to: user)

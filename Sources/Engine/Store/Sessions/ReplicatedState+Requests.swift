@@ -73,11 +73,11 @@ extension ReplicatedState {
     guard sequence > .zero else {
       return executeIdempotent(command, by: caller, into: &output)
     }
-    let admission = updateReplies(of: slot) { [limits] session in
-      session.admit(sequence.rawValue, firstIncomplete: firstIncomplete.rawValue, limits: limits)
+    let disposition = updateReplies(of: slot) { [limits] session in
+      session.classify(sequence.rawValue, firstIncomplete: firstIncomplete.rawValue, limits: limits)
     }
     var shortage: ReplyShortage?
-    switch admission {
+    switch disposition {
     case .execute:
       // No quota can be exhausted while all users together are below the default quota.
       let quota = StateLimits.defaultQuota(of: capacity(of: .storedReplyBytes))

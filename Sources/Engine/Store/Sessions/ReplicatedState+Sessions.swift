@@ -168,7 +168,7 @@ extension ReplicatedState {
   /// Removing such an object leaves its timer in the heap, possibly for a year. To keep the heap
   /// proportional to the tables, this samples it for stale timers once they are the majority.
   mutating func schedule(_ timer: Timer) {
-    let liveCount = sessions.count + leases.count + locks.lockRequests.count + locks.locks.count
+    let liveCount = sessions.count + leases.count + locks.requests.count + locks.records.count
     if timers.count > 2 * liveCount + limits.spareTimers {
       var random = SplitMix64(seed: outputHash ^ timer.id ^ timer.time)
       for _ in 0..<min(8, timers.count) {
@@ -203,13 +203,13 @@ extension ReplicatedState {
       guard let slot = leases.slots.slot(of: timer.id) else { return nil }
       return leases.withElement(slot) { $0.isTerminating ? nil : $0.deadline }
     case .lockWaitTimeout:
-      guard let slot = locks.lockRequests.slot(of: timer.id) else { return nil }
-      return locks.lockRequests.withElement(slot) { $0.isWaiting ? timer.time : nil }
+      guard let slot = locks.requests.slot(of: timer.id) else { return nil }
+      return locks.requests.withElement(slot) { $0.isWaiting ? timer.time : nil }
     case .lockDelay:
-      guard let slot = locks.locks.slot(of: timer.id) else { return nil }
-      return locks.locks.withElement(slot) { $0.lockDelayDeadline }
+      guard let slot = locks.records.slot(of: timer.id) else { return nil }
+      return locks.records.withElement(slot) { $0.delayDeadline }
     case .lockAdvance:
-      return locks.locks.slot(of: timer.id) == nil ? nil : timer.time
+      return locks.records.slot(of: timer.id) == nil ? nil : timer.time
     case .sessionReap, .leaseReap, .leaseSweep: return timer.time
     }
   }
@@ -236,7 +236,7 @@ extension ReplicatedState {
     while stepsLeft > 0 {
       let requestSlot = sessions.withElement(slot) { $0.firstLockRequest }
       guard requestSlot != LockTable.none else { break }
-      stepsLeft -= LockTable.stepsPerLock * (locks.lockRequests[requestSlot]?.entryCount ?? 1)
+      stepsLeft -= LockTable.stepsPerLock * (locks.requests[requestSlot]?.entryCount ?? 1)
       removeLockRequest(requestSlot, appliesDelay: appliesDelay, into: &output)
     }
     if stepsLeft > 0, removeKeys(of: id) {

@@ -26,19 +26,19 @@ struct Session: SlotElement {
   /// The number of lock requests, which isn't stored in snapshots.
   var lockRequestCount: UInt32 = 0
 
-  /// The result of checking a request against the session's deduplication state and limits.
-  enum Admission: Equatable {
+  /// What to do with a request, given the session's deduplication state and limits.
+  enum Disposition: Equatable {
     case execute
     case duplicate
     case rejected(ErrorCode)
   }
 
   /// Decides whether to execute a request, replay its cached reply, or reject it.
-  mutating func admit(
+  mutating func classify(
     _ sequence: UInt64,
     firstIncomplete clientFirstIncomplete: UInt64,
     limits: StateLimits
-  ) -> Admission {
+  ) -> Disposition {
     guard sequence >= firstIncomplete else { return .rejected(.alreadyAcknowledged) }
     if sequence <= highestSequence, replies.contains(sequence) {
       return .duplicate

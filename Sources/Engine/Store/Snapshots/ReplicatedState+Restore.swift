@@ -89,7 +89,7 @@ extension ReplicatedState {
     rebuildQuotas()
     scheduleLeaseSweep()
     summary.leaseCount = leases.count
-    summary.delayedLockCount = locks.locks.count
+    summary.delayedLockCount = locks.records.count
     return summary
   }
 
@@ -167,16 +167,16 @@ extension ReplicatedState {
   private mutating func restartLocks(at now: UInt64) {
     var table = LockTable(lastToken: locks.lastToken)
     table.bindings = locks.bindings
-    for oldSlot in 0..<UInt32(locks.locks.slotCount) {
-      guard let lock = locks.locks[oldSlot], case let delay = delay(of: lock), delay > 0 else {
+    for oldSlot in 0..<UInt32(locks.records.slotCount) {
+      guard let lock = locks.records[oldSlot], case let delay = delay(of: lock), delay > 0 else {
         continue
       }
       var delayedLock = LockRecord(name: lock.name, totalPermits: lock.totalPermits)
-      delayedLock.lockDelayDeadline = now.addingSaturating(delay)
-      let slot = table.locks.insert { _ in delayedLock }
+      delayedLock.delayDeadline = now.addingSaturating(delay)
+      let slot = table.records.insert { _ in delayedLock }
       table.names.setSlot(slot, forKey: lock.name)
-      let id = table.locks.id(ofSlot: slot)
-      timers.insert(Timer(time: delayedLock.lockDelayDeadline, kind: .lockDelay, id: id))
+      let id = table.records.id(ofSlot: slot)
+      timers.insert(Timer(time: delayedLock.delayDeadline, kind: .lockDelay, id: id))
     }
     locks = table
   }
@@ -184,10 +184,10 @@ extension ReplicatedState {
   /// Returns the nanoseconds until the lock would be available if its holders had just renewed
   /// their sessions for the last time.
   private func delay(of lock: LockRecord) -> UInt64 {
-    var maxDelay = lock.lockDelayDeadline - min(lock.lockDelayDeadline, time.rawValue)
+    var maxDelay = lock.delayDeadline - min(lock.delayDeadline, time.rawValue)
     var entrySlot = lock.holders.first
     while let holder = locks.entries[entrySlot, orNone: LockTable.none] {
-      if let request = locks.lockRequests[holder.requestSlot], request.token > lock.revokedThrough {
+      if let request = locks.requests[holder.requestSlot], request.token > lock.revokedThrough {
         let ttl = sessions.withElement(request.sessionSlot) { $0.isTerminating ? 0 : $0.ttl }
         maxDelay = max(maxDelay, ttl.addingSaturating(request.lockDelay))
       }

@@ -59,10 +59,10 @@ extension ReplicatedState {
   package mutating func expireOneShotRequests() {
     let now = time.rawValue
     let skip = limits.maxOneShotTTL.addingSaturating(1)
-    for slot in 0..<UInt32(locks.locks.slotCount) {
-      _ = locks.locks.update(slot) { lock in
-        guard lock.lockDelayDeadline > now else { return }
-        lock.lockDelayDeadline = lock.lockDelayDeadline.addingSaturating(skip)
+    for slot in 0..<UInt32(locks.records.slotCount) {
+      _ = locks.records.update(slot) { lock in
+        guard lock.delayDeadline > now else { return }
+        lock.delayDeadline = lock.delayDeadline.addingSaturating(skip)
       }
     }
     time = ClusterTime(now.addingSaturating(skip))
@@ -113,7 +113,7 @@ extension ReplicatedState {
   }
 
   /// Whether only the owner has access, as after ``denyAccess()``.
-  package var isAccessDenied: Bool { isAuthEnabled && users.users.allSatisfy { $0.id == 0 } }
+  package var isAccessDenied: Bool { isAuthEnabled && users.records.allSatisfy { $0.id == 0 } }
 
   /// Removes all users and enables authentication, so that only the owner has access.
   package mutating func denyAccess() {

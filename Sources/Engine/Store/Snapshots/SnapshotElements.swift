@@ -190,7 +190,7 @@ extension LockRecord: SnapshotElement {
     holders = try LockEntryList(decoding: &input)
     waiters = try LockEntryList(decoding: &input)
     multiLockWaiters = Int(try input.read(UInt32.self))
-    lockDelayDeadline = try input.read()
+    delayDeadline = try input.read()
     revokedThrough = try input.read()
     claimTimer = flags.contains(.hasClaimTimer) ? try input.read() : 0
     delayUser = flags.contains(.hasDelayUser) ? try input.read(UInt64.self) : nil
@@ -209,7 +209,7 @@ extension LockRecord: SnapshotElement {
     holders.encode(into: &output)
     waiters.encode(into: &output)
     output.append(littleEndian: UInt32(multiLockWaiters))
-    output.append(littleEndian: lockDelayDeadline)
+    output.append(littleEndian: delayDeadline)
     output.append(littleEndian: revokedThrough)
     if claimTimer != 0 { output.append(littleEndian: claimTimer) }
     if let delayUser { output.append(littleEndian: delayUser) }

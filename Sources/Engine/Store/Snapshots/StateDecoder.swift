@@ -125,8 +125,8 @@ package struct StateDecoder: Sendable {
       try state?.keyspace.restoreChange(decoding: &item, omitsValues: omitsValues, recordIndex)
     case .sessions: try state?.sessions.restoreSlot(decoding: &item)
     case .leases: try state?.leases.restoreSlot(decoding: &item)
-    case .locks: try state?.locks.locks.restoreSlot(decoding: &item)
-    case .lockRequests: try state?.locks.lockRequests.restoreSlot(decoding: &item)
+    case .locks: try state?.locks.records.restoreSlot(decoding: &item)
+    case .lockRequests: try state?.locks.requests.restoreSlot(decoding: &item)
     case .lockEntries: try state?.locks.entries.restoreSlot(decoding: &item)
     case .bindings: _ = try state?.locks.bindings.restore(decoding: &item)
     case .oneShots: try state?.replyCache.restore(decoding: &item)
@@ -228,17 +228,17 @@ extension ReplicatedState {
   /// Rebuilds the derived indexes that snapshots omit, and validates the references between tables.
   mutating func rebuildIndexes() throws(WireError) {
     try leases.rebuildCustomIDIndex()
-    for slot in 0..<UInt32(locks.locks.slotCount) {
-      guard let lock = locks.locks[slot] else { continue }
+    for slot in 0..<UInt32(locks.records.slotCount) {
+      guard let lock = locks.records[slot] else { continue }
       locks.names.setSlot(slot, forKey: lock.name)
       try checkList(lock.holders, of: slot)
       try checkList(lock.waiters, of: slot)
     }
-    for slot in 0..<UInt32(locks.lockRequests.slotCount) {
-      guard let request = locks.lockRequests[slot] else { continue }
+    for slot in 0..<UInt32(locks.requests.slotCount) {
+      guard let request = locks.requests[slot] else { continue }
       guard sessions.slot(of: request.session) == request.sessionSlot,
-        isValidLink(request.nextInSession, in: locks.lockRequests),
-        isValidLink(request.previousInSession, in: locks.lockRequests),
+        isValidLink(request.nextInSession, in: locks.requests),
+        isValidLink(request.previousInSession, in: locks.requests),
         isValidLink(request.firstEntry, in: locks.entries)
       else { throw .invalid("lock request") }
       try checkEntries(of: request, in: slot)
@@ -247,7 +247,7 @@ extension ReplicatedState {
     }
     for slot in 0..<UInt32(sessions.slotCount) {
       guard let session = sessions[slot] else { continue }
-      guard isValidLink(session.firstLockRequest, in: locks.lockRequests) else {
+      guard isValidLink(session.firstLockRequest, in: locks.requests) else {
         throw .invalid("session")
       }
       storedReplyBytes += session.replies.byteCount
@@ -278,8 +278,8 @@ extension ReplicatedState {
     while entrySlot != LockTable.none {
       guard entrySlot < locks.entries.slotCount, let current = locks.entries[entrySlot],
         current.lock == lock,
-        current.requestSlot < locks.lockRequests.slotCount,
-        locks.lockRequests[current.requestSlot] != nil,
+        current.requestSlot < locks.requests.slotCount,
+        locks.requests[current.requestSlot] != nil,
         isValidLink(current.nextInRequest, in: locks.entries), count < list.count
       else { throw .invalid("lock holder or waiter list") }
       count += 1
