@@ -40,3 +40,38 @@ package struct SequenceNumber: WireNumber {
   @inlinable
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
+
+/// The ID of a lease, or 0 for no lease.
+///
+/// Leases and sessions share one ID space, so a session's ID can stand in for a lease, for example
+/// to attach keys to the session.
+@usableFromInline
+package struct LeaseNumber: WireNumber {
+  @usableFromInline
+  package let rawValue: UInt64
+
+  @inlinable
+  package init(_ rawValue: UInt64) { self.rawValue = rawValue }
+}
+
+/// The fencing token of a lock grant, or 0 for no grant.
+///
+/// A later grant always has a greater token.
+@usableFromInline
+package struct LockToken: WireNumber {
+  @usableFromInline
+  package let rawValue: UInt64
+
+  @inlinable
+  package init(_ rawValue: UInt64) { self.rawValue = rawValue }
+}
+
+/// The ID of a user, or 0 for anonymous clients and the data directory's owner.
+@usableFromInline
+package struct UserID: WireNumber {
+  @usableFromInline
+  package let rawValue: UInt64
+
+  @inlinable
+  package init(_ rawValue: UInt64) { self.rawValue = rawValue }
+}

@@ -30,7 +30,7 @@ extension Server {
     // A lagging replica may not know the session yet, so delivery checks the credential again.
     guard replica.state.canReceiveEvents(of: session, with: credential) != false else { return }
     let owner = replica.state.owner(of: session)
-    let user = owner ?? replica.state.userID(of: credential)
+    let user = (owner ?? replica.state.userID(of: credential)).rawValue
     // The network can still deliver old requests on a connection that its client has abandoned.
     if !isTranslated(id), let current = connections.route(for: session, of: user)?.connection,
       connections[current].serial > connections[id].serial,
@@ -50,7 +50,7 @@ extension Server {
     var events = ClientEvents()
     swap(&events, &effects.events)
     for event in events.locks {
-      let user = replica.state.owner(of: event.session) ?? 0
+      let user = replica.state.owner(of: event.session)?.rawValue ?? 0
       guard let (id, credential) = connections.route(for: event.session, of: user),
         replica.state.canReceiveEvents(of: event.session, with: credential) == true
       else { continue }

@@ -83,7 +83,7 @@ extension ReplicatedState {
     appliedIndex = index
     time = max(time, applyInjectedBugBeforeEntry(at: timestamp))
     let period = min(historyRetention.age, limits.historyAge)
-    peakUsage.record(storageUsage, at: time.rawValue, period: period)
+    peakUsage.record(storageUsage, at: time, period: period)
     var entry = EntryInProgress(
       payload: payload,
       firstChange: keyspace.changes.nextPosition,

@@ -96,9 +96,9 @@ extension ReplicatedState {
     guard let valueLength = try? value.read(UInt32.self), valueLength == value.count,
       value.count <= CommandLimits.valueByteCount
     else { return false }
-    keyspace.begin(at: time.rawValue)
-    let result = keyspace.put(key, value, lease: 0)
-    if result.previousLease == 0 { keyspace.commit() } else { commit() }
+    keyspace.begin(at: time)
+    let result = keyspace.put(key, value, lease: .zero)
+    if result.previousLease == .zero { keyspace.commit() } else { commit() }
     result.encode(into: &output)
     return true
   }
@@ -121,14 +121,15 @@ extension ReplicatedState {
       output.reply(.done)
     case .keepAliveWithGrants(let tokens):
       try keepAlive(caller)
-      output.reply(.grants(statuses(ofGrants: tokens, for: caller)))
+      output.reply(.grants(statuses(ofGrants: tokens.lazy.map(LockToken.init), for: caller)))
     case .closeSession: try closeSession(caller, into: &output)
     case .outcome(let outcome): try reportOutcome(outcome, into: &output)
     case .grantLease(let ttl): try grantLease(ttl: ttl, by: caller, into: &output)
-    case .renewLeases(let ids): try renewLeases(ids, by: caller, into: &output)
+    case .renewLeases(let ids):
+      try renewLeases(ids.lazy.map(LeaseNumber.init), by: caller, into: &output)
     case .grantNamedLease(let id, let ttl):
-      try grantLease(ttl: ttl, customID: id, by: caller, into: &output)
-    case .revokeLease(let id): try revokeLease(id, by: caller, into: &output)
+      try grantLease(ttl: ttl, customID: LeaseNumber(id), by: caller, into: &output)
+    case .revokeLease(let id): try revokeLease(LeaseNumber(id), by: caller, into: &output)
     case .acquire(let acquire): try self.acquire(acquire, by: caller, into: &output)
     case .release(let release): try self.release(release, by: caller, into: &output)
     case .cancelAcquire(let sequence):
@@ -137,7 +138,8 @@ extension ReplicatedState {
       try keepAlive(holder(of: fence, for: caller))
       output.reply(.done)
     case .releaseGrant(let fence): try closeSession(holder(of: fence, for: caller), into: &output)
-    case .forceRelease(let name, let token): try forceRelease(name, through: token, into: &output)
+    case .forceRelease(let name, let token):
+      try forceRelease(name, through: LockToken(token), into: &output)
     case .bindPrefix(let bind):
       try requireStorageSpace(for: caller.principal)
       try self.bind(bind, into: &output)
@@ -159,10 +161,10 @@ extension ReplicatedState {
     to revision: Revision,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    guard revision.rawValue <= keyspace.revision else {
+    guard revision <= keyspace.revision else {
       throw Failure(.futureRevision, detail: keyspace.revision)
     }
-    keyspace.compact(to: revision.rawValue)
+    keyspace.compact(to: revision)
     output.reply(.done)
   }
 
@@ -171,13 +173,13 @@ extension ReplicatedState {
     to revision: Revision,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    guard revision.rawValue > keyspace.compactedRevision else {
+    guard revision > keyspace.compactedRevision else {
       throw Failure(.compacted, detail: keyspace.compactedRevision)
     }
-    guard revision.rawValue <= keyspace.revision else {
+    guard revision <= keyspace.revision else {
       throw Failure(.futureRevision, detail: keyspace.revision)
     }
-    keyspace.compactOnce(to: revision.rawValue)
+    keyspace.compactOnce(to: revision)
     output.reply(.done)
   }
 }

@@ -18,11 +18,11 @@ private enum Expiration: CaseIterable {
 extension ReplicatedState {
   /// The time at which the leader must append an entry, or `nil` if nothing will ever expire.
   package var nextDeadline: ClusterTime? {
-    var earliest = UInt64.max
+    var earliest = ClusterTime.never
     for expiration in Expiration.allCases {
-      earliest = min(earliest, deadline(of: expiration) ?? .max)
+      earliest = min(earliest, deadline(of: expiration) ?? .never)
     }
-    return earliest == .max ? nil : ClusterTime(earliest)
+    return earliest == .never ? nil : earliest
   }
 
   /// Whether the last entry left work that was already due, because it had run out of steps.
@@ -38,13 +38,13 @@ extension ReplicatedState {
   package var cleanupDemand: Int { keyspace.totalAttachedCount &* 3 / max(limits.cleanupSteps, 1) }
 
   @inline(__always)
-  private func deadline(of expiration: Expiration) -> UInt64? {
+  private func deadline(of expiration: Expiration) -> ClusterTime? {
     switch expiration {
     case .timers: timers.first?.time
     case .oneShotReplies: replyCache.nextDeadline
-    case .tokens: applyInjectedBug(toTokenExpiry: nextTokenExpiry.rawValue)
+    case .tokens: applyInjectedBug(toTokenExpiry: nextTokenExpiry)
     case .historyAge: historyDeadline
-    case .historySize: isHistoryOverLimit ? time.rawValue : nil
+    case .historySize: isHistoryOverLimit ? time : nil
     case .historyHolds: keyspace.holds.nextDeadline
     case .peakUsage: peakUsageDeadline
     }

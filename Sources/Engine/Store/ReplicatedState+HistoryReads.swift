@@ -19,7 +19,7 @@ extension ReplicatedState {
     _ work: inout WorkBudget,
     into output: inout [UInt8]
   ) throws(Failure) {
-    let revision = watch.start.rawValue
+    let revision = watch.start
     guard revision > keyspace.oldestRevision else {
       throw Failure(.compacted, detail: keyspace.minWatchableRevision)
     }
@@ -28,7 +28,7 @@ extension ReplicatedState {
     }
     let changes = keyspace.changes
     let first = changes.position(ofRevision: revision)
-    let end = changes.position(ofRevision: revision + 1)
+    let end = changes.position(ofRevision: revision.next)
     var position = first + min(offset, end - first)
     let start = output.count
     Reply.inspection(.changes(nextOffset: 0, [])).encode(into: &output)
@@ -64,7 +64,7 @@ extension ReplicatedState {
     let changes = keyspace.changes
     let range = query.range
     let view = try view(of: query, usesHolds: true)
-    let first = view.firstHiddenChange ?? changes.position(ofRevision: view.revision + 1)
+    let first = view.firstHiddenChange ?? changes.position(ofRevision: view.revision.next)
     let changeCount = changes.nextPosition - first
     let liveCount = keyspace.tree.liveCount(from: range.start.span, to: range.end)
     let isScanCheaper = liveCount * WorkBudget.keyCost <= Int(changeCount) * ChangeLog.skipCost

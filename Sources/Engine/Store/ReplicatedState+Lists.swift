@@ -6,31 +6,28 @@ extension ReplicatedState {
   /// The time by which a query reports ages and TTLs, which differs between nodes.
   var displayTime: ClusterTime { max(time, estimatedTime) }
 
-  private func remainingMilliseconds(_ deadline: UInt64) -> UInt64 {
-    (deadline - min(deadline, displayTime.rawValue)) / 1_000_000
+  private func remainingMilliseconds(_ deadline: ClusterTime) -> UInt64 {
+    deadline.nanoseconds(since: displayTime) / 1_000_000
   }
 
-  private func age(_ startTime: UInt64) -> UInt64 {
-    (displayTime.rawValue - min(startTime, displayTime.rawValue)) / 1_000_000
+  private func age(_ startTime: ClusterTime) -> UInt64 {
+    displayTime.nanoseconds(since: startTime) / 1_000_000
   }
 
-  /// Returns the slot at which a listing resumes after `id`, or the first slot if `id` is 0.
-  private static func slot(after id: UInt64) -> Int { id == 0 ? 0 : Int(id >> 1 & 0xFF_FFFF) + 1 }
-
-  func listSessions(after id: UInt64, _ limit: UInt32, into output: inout [UInt8]) {
+  func listSessions(after id: SessionID, _ limit: UInt32, into output: inout [UInt8]) {
     var list: [SessionInfo] = []
     let limit = min(Int(limit), limits.maxListItems)
-    var next = Self.slot(after: id)
+    var next = sessions.slot(after: id.rawValue)
     while list.count < limit, let slot = sessions.firstUsed(from: next) {
       next = slot + 1
       guard let session = sessions[UInt32(slot)], !session.isNodeOwned else { continue }
       list.append(
         SessionInfo(
-          id: SessionID(session.id),
+          id: session.id,
           ttl: session.ttl / 1_000_000,
           remaining: session.isTerminating ? 0 : remainingMilliseconds(session.deadline),
           storedBytes: UInt64(session.replies.byteCount),
-          attached: (keyCount(of: session.id), UInt64(session.lockRequestCount)),
+          attached: (keyCount(of: session.id.asLease), UInt64(session.lockRequestCount)),
           label: session.label
         )
       )
@@ -39,7 +36,7 @@ extension ReplicatedState {
   }
 
   /// Returns the number of keys attached to a lease or session.
-  func keyCount(of id: UInt64) -> UInt64 {
+  func keyCount(of id: LeaseNumber) -> UInt64 {
     let start = MVCCStore.attachmentKey(id)
     let end = KeyRange(prefix: start).end
     return UInt64(keyspace.attachments.liveCount(from: start.span, to: end))
@@ -54,21 +51,21 @@ extension ReplicatedState {
   ///
   /// A session is reported as its own owner.
   private func makeLeaseInfo(
-    _ id: UInt64,
+    _ id: LeaseNumber,
     _ ttl: UInt64,
     _ remainingTTL: UInt64,
-    owner: UInt64
+    owner: SessionID
   ) -> LeaseInfo {
     LeaseInfo(
-      id: id,
+      id: id.rawValue,
       ttl: ttl / 1_000_000,
       remaining: remainingTTL,
-      owner: SessionID(owner),
+      owner: owner,
       keyCount: keyCount(of: id)
     )
   }
 
-  func listLeases(after id: UInt64, _ limit: UInt32, into output: inout [UInt8]) {
+  func listLeases(after id: LeaseNumber, _ limit: UInt32, into output: inout [UInt8]) {
     var list: [LeaseInfo] = []
     let limit = min(Int(limit), limits.maxListItems)
     var lastID = id
@@ -82,18 +79,18 @@ extension ReplicatedState {
   }
 
   func describe(
-    lease id: UInt64,
+    lease id: LeaseNumber,
     from firstKey: [UInt8],
     _ limit: UInt32,
     for principal: Principal,
     into output: inout [UInt8]
   ) throws(Failure) {
     let lease = liveLease(id).flatMap { leases[$0] }.map { describe($0) }
-    let session = liveSession(SessionID(id)).flatMap { sessions[$0] }
+    let session = liveSession(id.asSession).flatMap { sessions[$0] }
     guard
       let info = lease
         ?? session.map({
-          makeLeaseInfo($0.id, $0.ttl, remainingMilliseconds($0.deadline), owner: $0.id)
+          makeLeaseInfo($0.id.asLease, $0.ttl, remainingMilliseconds($0.deadline), owner: $0.id)
         })
     else {
       throw Failure(.leaseNotFound, detail: id)
@@ -101,7 +98,7 @@ extension ReplicatedState {
     guard canInspect(id, principal) else {
       // The caller can read one of the keys, which entitles it to only the TTL.
       let ttl = LeaseInfo(
-        id: id,
+        id: id.rawValue,
         ttl: info.ttl,
         remaining: info.remaining,
         owner: .zero,
@@ -128,7 +125,7 @@ extension ReplicatedState {
     let limit = min(Int(limit), limits.maxListItems)
     locks.names.visit(from: name.span, to: nil) { record in
       guard list.count < limit else { return false }
-      guard let lock = locks.records[UInt32(record.created)] else { return true }
+      guard let lock = locks.records[UInt32(record.payload)] else { return true }
       list.append(
         LockSummary(
           name: lock.name,
@@ -156,7 +153,7 @@ extension ReplicatedState {
       holders: describe(lock.holders, limit, principal),
       waiters: describe(lock.waiters, limit, principal)
     )
-    info.newestToken = slot.flatMap(locks.newestGrant) ?? 0
+    info.newestToken = slot.flatMap(locks.newestGrant)?.rawValue ?? 0
     Reply.inspection(.lock(info)).encode(into: &output)
   }
 
@@ -172,13 +169,13 @@ extension ReplicatedState {
       guard let request = locks.requests[current.requestSlot] else { continue }
       let (mode, permits, _) = current.mode.fields
       var info = LockRequestInfo()
-      if canInspect(request.session, principal) {
-        info.session = SessionID(request.session)
+      if canInspect(request.session.asLease, principal) {
+        info.session = request.session
         info.sequence = SequenceNumber(request.sequence)
         info.owner = request.owner
         info.label = sessions[request.sessionSlot]?.label ?? []
       }
-      info.token = request.token
+      info.token = request.token.rawValue
       info.age = age(request.startTime)
       info.permits = mode == 2 ? permits : 1
       // A claim is reported as an exclusive lock.

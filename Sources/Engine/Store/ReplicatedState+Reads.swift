@@ -27,7 +27,7 @@ extension ReplicatedState {
     into output: inout [UInt8]
   ) -> Int {
     let start = output.count
-    let principal = users.principal(with: credential, at: time.rawValue)
+    let principal = users.principal(with: credential, at: time)
     if let key = Self.fastPathKeyRange(query), canGet(query.extracting(key), principal) {
       appendValue(keyspace.find(query.extracting(key)), at: visibleRevision, to: &output)
       return 1
@@ -64,7 +64,7 @@ extension ReplicatedState {
     return 3..<keyEnd
   }
 
-  func appendValue(_ record: KeyRecord?, at revision: UInt64, to output: inout [UInt8]) {
+  func appendValue(_ record: KeyRecord?, at revision: Revision, to output: inout [UInt8]) {
     ReplyWriter.beginValue(revision: revision, in: &output)
     output.append(record == nil ? 0 : 1)
     record?.encode(into: &output)
@@ -101,12 +101,12 @@ extension ReplicatedState {
     case .keyCount(let query, let offset):
       try countKeys(query, offset: offset, &work, into: &output)
     case .status: Reply.inspection(.status(status(for: principal))).encode(into: &output)
-    case .sessions(let id, let limit): listSessions(after: id, limit, into: &output)
-    case .leases(let id, let limit): listLeases(after: id, limit, into: &output)
+    case .sessions(let id, let limit): listSessions(after: SessionID(id), limit, into: &output)
+    case .leases(let id, let limit): listLeases(after: LeaseNumber(id), limit, into: &output)
     case .lease(let id, let limit):
-      try describe(lease: id, from: [], limit, for: principal, into: &output)
+      try describe(lease: LeaseNumber(id), from: [], limit, for: principal, into: &output)
     case .leaseKeys(let id, let key, let limit):
-      try describe(lease: id, from: key, limit, for: principal, into: &output)
+      try describe(lease: LeaseNumber(id), from: key, limit, for: principal, into: &output)
     case .locks(let name, let limit): listLocks(from: name, limit, into: &output)
     case .lock(let name, let limit): describe(lock: name, limit, for: principal, into: &output)
     case .machine(let machineQuery): try queryMachine(machineQuery, into: &output)
@@ -118,15 +118,15 @@ extension ReplicatedState {
   }
 
   /// Validates and returns the revision to read at, where a request for 0 means the latest.
-  func resolveRevision(_ requested: Revision) throws(Failure) -> UInt64 {
+  func resolveRevision(_ requested: Revision) throws(Failure) -> Revision {
     guard requested > .zero else { return visibleRevision }
-    guard requested.rawValue >= keyspace.minReadableRevision else {
+    guard requested >= keyspace.minReadableRevision else {
       throw Failure(.compacted, detail: keyspace.minReadableRevision)
     }
-    guard requested.rawValue <= keyspace.revision else {
+    guard requested <= keyspace.revision else {
       throw Failure(.futureRevision, detail: keyspace.revision)
     }
-    return requested.rawValue
+    return requested
   }
 
   /// Validates and returns the state that a range query reads.
@@ -138,17 +138,17 @@ extension ReplicatedState {
       let revision = try resolveRevision(query.revision)
       return KeyspaceView(revision: revision, isLatest: query.readsLatest)
     }
-    var view = KeyspaceView(revision: query.revision.rawValue, changeCount: changeCount)
+    var view = KeyspaceView(revision: query.revision, changeCount: changeCount)
     let held = usesHolds ? keyspace.holds.oldestRevision : nil
-    guard view.revision >= min(keyspace.minReadableRevision, held ?? .max) else {
+    guard view.revision >= min(keyspace.minReadableRevision, held ?? HistoryHolds.noRevision) else {
       throw Failure(.compacted, detail: keyspace.minReadableRevision)
     }
-    guard view.revision < keyspace.revision + (changeCount == 0 ? 1 : 0) else {
+    guard view.revision < keyspace.revision.advanced(by: changeCount == 0 ? 1 : 0) else {
       throw Failure(.futureRevision, detail: keyspace.revision)
     }
     guard changeCount > 0 else { return view }
-    let first = keyspace.changes.position(ofRevision: view.revision + 1)
-    let end = keyspace.changes.position(ofRevision: view.revision + 2)
+    let first = keyspace.changes.position(ofRevision: view.revision.next)
+    let end = keyspace.changes.position(ofRevision: view.revision.advanced(by: 2))
     view.firstHiddenChange = min(first.addingSaturating(changeCount), end)
     return view
   }
@@ -167,21 +167,21 @@ extension ReplicatedState {
     let start = query.range.start
     let end = query.range.end
     let changes = keyspace.changes
-    let first = view.firstHiddenChange ?? changes.position(ofRevision: view.revision + 1)
+    let first = view.firstHiddenChange ?? changes.position(ofRevision: view.revision.next)
     guard ChangeLog.skipCost * Int(changes.nextPosition - first) < work.remaining else {
       return nil
     }
     let (growth, next) = changes.keyCountChange(from: start, to: end, since: first, &work)
     guard next == changes.nextPosition else { return nil }
     let count = keyspace.tree.liveCount(from: start.span, to: end) - growth
-    return Page(revision: Revision(view.revision), count: UInt64(count), next: nil, entries: [])
+    return Page(revision: view.revision, count: UInt64(count), next: nil, entries: [])
   }
 
   /// Returns the revision that a get reads, and the key's version at that revision.
   func find(
     _ get: Get,
     _ work: inout WorkBudget
-  ) throws(Failure) -> (revision: UInt64, record: KeyRecord?) {
+  ) throws(Failure) -> (revision: Revision, record: KeyRecord?) {
     let revision = try resolveRevision(get.revision)
     guard get.revision > .zero else { return (revision, keyspace.find(get.key.span)) }
     let newest = keyspace.tree.find(get.key.span)
@@ -214,7 +214,7 @@ extension ReplicatedState {
     if view.needsNoScan(for: query) {
       let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
       let page = Page(
-        revision: Revision(revision),
+        revision: revision,
         count: UInt64(count),
         next: nil,
         entries: []
@@ -254,8 +254,8 @@ extension ReplicatedState {
   /// The store's sizes and revision bounds, computed without scanning.
   package var status: StateStatus {
     var status = StateStatus()
-    status.revision = keyspace.revision
-    status.oldestRevision = keyspace.minReadableRevision
+    status.revision = keyspace.revision.rawValue
+    status.oldestRevision = keyspace.minReadableRevision.rawValue
     status.time = time.rawValue
     status.keys = UInt64(keyspace.tree.liveCount)
     status.keyBytes = keyspace.liveBytes
@@ -277,8 +277,8 @@ extension ReplicatedState {
   private func status(for principal: Principal) -> StateStatus {
     guard !permits(.monitor, principal) else { return status }
     var visible = StateStatus()
-    visible.revision = keyspace.revision
-    visible.oldestRevision = keyspace.minReadableRevision
+    visible.revision = keyspace.revision.rawValue
+    visible.oldestRevision = keyspace.minReadableRevision.rawValue
     visible.time = time.rawValue
     return visible
   }
@@ -330,8 +330,8 @@ private struct PageBuilder {
 
   private func matchesFilter(_ record: KeyRecord) -> Bool {
     guard let filter = query.filter else { return true }
-    return filter.modified.contains(Revision(record.modified))
-      && filter.created.contains(Revision(record.created))
+    return filter.modified.contains(record.modified)
+      && filter.created.contains(record.created)
   }
 
   /// Ends the page and returns `false`, which stops the scan.

@@ -87,10 +87,10 @@ package struct ReplicatedState: Sendable {
   }
 
   /// The latest revision of the keyspace.
-  package var revision: Revision { Revision(keyspace.revision) }
+  package var revision: Revision { keyspace.revision }
 
   /// The oldest revision that can still be read.
-  package var oldestRevision: Revision { Revision(keyspace.oldestRevision) }
+  package var oldestRevision: Revision { keyspace.oldestRevision }
 
   /// The memory allocated for keys, values, and their history, including what copies retain.
   package var memoryByteCount: Int {
@@ -110,12 +110,17 @@ package struct ReplicatedState: Sendable {
   /// A hash of the state, equal on all replicas that have applied the same entries.
   package var stateHash: UInt64 {
     var hash = StateHash.mix(keyspace.hash ^ StateHash.mix(outputHash))
-    for field in [keyspace.revision, keyspace.oldestRevision, time.rawValue, appliedIndex.rawValue]
-    {
+    let fields = [
+      keyspace.revision.rawValue, keyspace.oldestRevision.rawValue, time.rawValue,
+      appliedIndex.rawValue,
+    ]
+    for field in fields {
       hash = StateHash.mix(hash ^ field)
     }
-    if keyspace.compactedRevision > 0 { hash = StateHash.mix(hash ^ keyspace.compactedRevision) }
-    if let held = keyspace.holds.oldestRevision { hash = StateHash.mix(hash ^ ~held) }
+    if keyspace.compactedRevision > .zero {
+      hash = StateHash.mix(hash ^ keyspace.compactedRevision.rawValue)
+    }
+    if let held = keyspace.holds.oldestRevision { hash = StateHash.mix(hash ^ ~held.rawValue) }
     if settings.hash != 0 { hash = StateHash.mix(hash ^ settings.hash) }
     guard level != .first || isLevelHeld else { return hash }
     return StateHash.mix(hash ^ UInt64(level.rawValue) << 1 ^ (isLevelHeld ? 1 : 0))
@@ -182,7 +187,7 @@ package struct ReplicatedState: Sendable {
   /// The budget is exceeded if that is necessary to shrink the history by `minByteCount`. Changes
   /// at or after `end` belong to the current entry, and watchers haven't received them yet.
   mutating func compactHistory(before end: UInt64, atLeast minByteCount: UInt64) {
-    if !keyspace.holds.isEmpty { keyspace.holds.removeExpired(now: time.rawValue) }
+    if !keyspace.holds.isEmpty { keyspace.holds.removeExpired(now: time) }
     let byteLimit = raisedHistoryByteLimit
     let retention = historyRetention
     let target = keyspace.historyBytes - min(keyspace.historyBytes, minByteCount)
@@ -193,8 +198,8 @@ package struct ReplicatedState: Sendable {
       if keyspace.historyBytes <= byteLimit {
         let change = keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition)
         let isExpired =
-          keyspace.revision - change.revision >= retention.revisions
-          && time.rawValue - min(time.rawValue, change.time) > retention.age
+          keyspace.revision.revisions(since: change.revision) >= retention.revisions
+          && time.nanoseconds(since: change.time) > retention.age
         guard isExpired || change.revision <= keyspace.oldestRevision else { return }
       }
       guard keyspace.holds.isEmpty || !isOldestChangeHeld else { return }

@@ -111,6 +111,9 @@ struct SlotTable<Element: SlotElement>: Sendable {
     return slots.withElement(slot) { $0.element != nil } ? UInt32(slot) : nil
   }
 
+  /// Returns the slot at which a listing resumes after `id`, or the first slot if `id` is 0.
+  func slot(after id: UInt64) -> Int { id == 0 ? 0 : Int(id >> 1 & 0xFF_FFFF) + 1 }
+
   /// Changes the epoch in every generated ID, leaving the elements in their slots.
   mutating func advance(toEpoch epoch: UInt64) { self.epoch = epoch & 0xFF }
 

@@ -1,3 +1,4 @@
+import RoostBase
 import RoostWire
 
 /// The lifetime of a session or lease, validated so that arithmetic on it can't overflow.
@@ -11,10 +12,10 @@ struct TimeToLive: Sendable {
     nanoseconds = milliseconds * 1_000_000
   }
 
-  /// Returns the cluster time at which a lifetime that starts at `time` ends, in nanoseconds.
-  func deadline(after time: UInt64) throws(Failure) -> UInt64 {
-    let (deadline, overflow) = time.addingReportingOverflow(nanoseconds)
+  /// Returns the cluster time at which a lifetime that starts at `time` ends.
+  func deadline(after time: ClusterTime) throws(Failure) -> ClusterTime {
+    let (deadline, overflow) = time.rawValue.addingReportingOverflow(nanoseconds)
     guard !overflow else { throw Failure(.invalidTTL, detail: nanoseconds / 1_000_000) }
-    return deadline
+    return ClusterTime(deadline)
   }
 }

@@ -16,12 +16,12 @@ struct Timer: Comparable, Sendable {
     case leaseSweep = 7
   }
 
-  let time: UInt64
+  let time: ClusterTime
   let kind: Kind
   /// The ID that the object's slot table generated, even if a client assigned it another ID.
   ///
   /// For `leaseSweep`, which removes the unused leases of removed users, this is the lease slot at
-  /// which to continue.
+  /// which to continue. The table depends on ``kind``, so the ID has no type of its own.
   let id: UInt64
 
   static func < (lhs: Timer, rhs: Timer) -> Bool {

@@ -206,7 +206,7 @@ private final class EtcdSnapshotLoader {
       }
       if seconds > maxSeconds { shortenedCount += 1 }
       let ttl = UInt64(min(max(seconds, 1), maxSeconds)) * 1000
-      guard importer.addLease(id, ttlMilliseconds: ttl) else {
+      guard importer.addLease(LeaseNumber(id), ttlMilliseconds: ttl) else {
         throw .unsupported("it has more leases than a cluster can hold")
       }
     }
@@ -377,7 +377,7 @@ private final class EtcdSnapshotLoader {
       return
     }
     var lease = record.integers[6]
-    if checksLeases, lease != 0, !importer.hasLease(lease) {
+    if checksLeases, lease != 0, !importer.hasLease(LeaseNumber(lease)) {
       detachedKeys.insert(key)
       lease = 0
     }
@@ -385,7 +385,7 @@ private final class EtcdSnapshotLoader {
       created: Revision(created),
       modified: Revision(modified),
       number: version,
-      lease: lease
+      lease: LeaseNumber(lease)
     )
     importer.put(key.span, bytes.span.extracting(valueRange), metadata)
   }

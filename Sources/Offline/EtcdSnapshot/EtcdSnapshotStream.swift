@@ -134,9 +134,9 @@ private struct EtcdDatabaseEncoder: Sendable {
     case .endOfKeys: finishKeys()
     case .lease(let id, let ttl):
       var record = EtcdRecord()
-      record.append(1, id)
+      record.append(1, id.rawValue)
       record.append(2, (max(ttl, 1) - 1) / 1_000_000_000 + 1)
-      writer.add(key: EtcdSnapshotFormat.bigEndian(id), value: record.bytes)
+      writer.add(key: EtcdSnapshotFormat.bigEndian(id.rawValue), value: record.bytes)
     case .endOfLeases:
       writer.finishBucket(named: "lease")
       addMetadata()

@@ -20,7 +20,7 @@ import Testing
       var importer = StateImporter(into: ReplicatedState(), omitsValues: false)
       let bytes = [UInt8](repeating: 7, count: 500)
       let first = Revision(2)
-      let version = StateImporter.Version(created: first, modified: first, number: 1, lease: 0)
+      let version = StateImporter.Version(created: first, modified: first, number: 1, lease: .zero)
       importer.put(bytes.span, bytes.span, version)
       importer.beginLastRevision(Revision(3))
       let state = importer.finish()

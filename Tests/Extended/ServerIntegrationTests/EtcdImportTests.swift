@@ -92,7 +92,9 @@ import Testing
     var database = EtcdDatabase()
     database.put("a", at: 5)
     let state = try BackupContent.load(database.pages, salvages: true).seed().reloadedState()
-    #expect(state.locks.lastToken == ReplicatedState.counter(at: ReplicatedState.testWallClock))
+    #expect(
+      state.locks.lastToken.rawValue == ReplicatedState.counter(at: ReplicatedState.testWallClock)
+    )
     database.put("b", at: 99_999_999_999_990)
     let content = try BackupContent.load(database.pages, salvages: true)
     #expect(try content.seed().summary.unusableClock != nil)

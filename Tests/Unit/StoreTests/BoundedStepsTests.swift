@@ -240,9 +240,9 @@ extension ReplicatedState {
       #expect(usedPermits <= UInt64(lock.totalPermits))
       guard isSettled else { continue }
       #expect(locks.firstRevokedRequest(of: slot) == nil)
-      #expect(lock.holders.count + lock.waiters.count > 0 || lock.delayDeadline > time.rawValue)
+      #expect(lock.holders.count + lock.waiters.count > 0 || lock.delayDeadline > time)
       guard let first = locks.entries[lock.waiters.first, orNone: LockTable.none] else { continue }
-      #expect(!locks.canGrant(first.requestSlot, at: time.rawValue))
+      #expect(!locks.canGrant(first.requestSlot, at: time))
     }
   }
 

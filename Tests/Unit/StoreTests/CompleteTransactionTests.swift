@@ -219,7 +219,7 @@ extension Driver {
     if isCompacted {
       _ = try driver.applyOneShot(.compact(driver.state.revision), as: .none)
     } else {
-      driver.time = try #require(driver.state.keyspace.holds.nextDeadline)
+      driver.time = try #require(driver.state.keyspace.holds.nextDeadline).rawValue
     }
     for _ in 0..<20 { _ = try driver.apply([Request]()) }
     #expect(driver.state.status.historyBytes <= 100_000)

@@ -81,7 +81,9 @@ import Testing
     let waiter = request(.acquire(Acquire([Acquire.Target([2], .exclusive)])), in: session)
     _ = try driver.apply([waiter])
     let locks = driver.state.locks
-    let grant = try #require(locks.findRequest(withToken: 1).flatMap { locks.requests[$0] })
+    let grant = try #require(
+      locks.findRequest(withToken: LockToken(1)).flatMap { locks.requests[$0] }
+    )
     let counts = [true, false].map { continues in
       var count = 0
       locks.forEachNestedRequest(of: grant) { _ in

@@ -12,21 +12,21 @@ import Testing
     let key: [UInt8] = [1]
     let count: UInt64 = scaled(4000, full: 20_000)
     for revision in 2...count {
-      keyspace.begin(at: 0)
-      keyspace.put(key.span, revision.bigEndianBytes.span, lease: 0)
+      keyspace.begin(at: .zero)
+      keyspace.put(key.span, revision.bigEndianBytes.span, lease: .zero)
       keyspace.commit()
     }
     guard let newest = keyspace.find(key.span) else { return #expect(Bool(false)) }
     var maxSteps = 0
     for revision in stride(from: UInt64(2), through: count, by: 7) {
       var work = WorkBudget.unlimited
-      let record = keyspace.version(of: newest, at: revision, &work)
+      let record = keyspace.version(of: newest, at: Revision(revision), &work)
       #expect(record?.value == revision.bigEndianBytes)
       maxSteps = max(maxSteps, work.spent / WorkBudget.stepCost)
     }
     #expect(maxSteps <= 3 * 15, "lookup took \(maxSteps) steps for \(count) versions")
     var work = WorkBudget.unlimited
-    let first = keyspace.version(of: newest, at: 1, &work)
+    let first = keyspace.version(of: newest, at: .initial, &work)
     #expect(first == nil)
   }
 
@@ -40,7 +40,7 @@ import Testing
     var states: [[UInt8: UInt64]] = [[:], [:]]
     for revision in UInt64(2)...1500 {
       var state = states[states.count - 1]
-      keyspace.begin(at: revision)
+      keyspace.begin(at: ClusterTime(revision))
       for _ in 0...random.below(3) {
         let key = UInt8(random.below(4))
         if random.chance(1, in: 5), state[key] != nil {
@@ -48,14 +48,14 @@ import Testing
           state[key] = nil
         } else {
           let value = random.next()
-          keyspace.put([key].span, value.bigEndianBytes.span, lease: 0)
+          keyspace.put([key].span, value.bigEndianBytes.span, lease: .zero)
           state[key] = value
         }
       }
       keyspace.commit()
       states.append(state)
       if random.chance(1, in: 3), revision > 300 {
-        keyspace.compact(to: revision - 250)
+        keyspace.compact(to: Revision(revision - 250))
         while let first = keyspace.changes.count > 0 ? keyspace.changes.firstPosition : nil,
           keyspace.changes[first].revision <= keyspace.oldestRevision
         {
@@ -63,10 +63,10 @@ import Testing
         }
       }
       guard revision % 50 == 0 else { continue }
-      for pastRevision in max(keyspace.oldestRevision, 1)...keyspace.revision {
+      for pastRevision in max(keyspace.oldestRevision.rawValue, 1)...keyspace.revision.rawValue {
         for key in UInt8(0)..<4 {
           let record = keyspace.tree.find([key].span).flatMap {
-            keyspace.version(of: $0, at: pastRevision, &work)
+            keyspace.version(of: $0, at: Revision(pastRevision), &work)
           }
           #expect(record?.value == states[Int(pastRevision)][key]?.bigEndianBytes)
         }

@@ -70,14 +70,14 @@ import Testing
     if clock == 1_790_000_000_000_000 { driver = try Self.restore(driver, hoursLater: 1) }
     _ = try Issued(by: &driver)
     let revision = driver.state.revision.rawValue
-    let token = driver.state.locks.lastToken
+    let token = driver.state.locks.lastToken.rawValue
     #expect(driver.state.beginNewEpoch(at: clock).unusableClock == clock)
     #expect(driver.state.revision.rawValue - revision == 1_000_000_000)
-    #expect(driver.state.locks.lastToken - token == 1_000_000_000)
+    #expect(driver.state.locks.lastToken.rawValue - token == 1_000_000_000)
     let later = ReplicatedState.testWallClock + 24 * Self.hour
     #expect(driver.state.beginNewEpoch(at: later).unusableClock == nil)
     #expect(driver.state.revision.rawValue == 3_286_080_000_000)
-    #expect(driver.state.locks.lastToken == 3_286_080_000_000)
+    #expect(driver.state.locks.lastToken.rawValue == 3_286_080_000_000)
   }
 
   @Test func bumpReplacesClockOnlyForRevision() throws {
@@ -87,7 +87,7 @@ import Testing
     let summary = driver.state.beginNewEpoch(at: ReplicatedState.testWallClock, revisionBump: 7)
     #expect(summary.revisionBump == 7 && summary.unusableClock == nil)
     #expect(driver.state.revision.rawValue == revision + 7)
-    #expect(driver.state.locks.lastToken == 3_277_440_000_000)
+    #expect(driver.state.locks.lastToken.rawValue == 3_277_440_000_000)
   }
 
   // Invariants: K9.

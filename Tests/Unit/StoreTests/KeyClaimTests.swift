@@ -94,7 +94,7 @@ import Testing
         Array("q/\(random.below(90))\(random.chance(1, in: 30) ? "/" : "")".utf8)
       }
       let target = Acquire.Target(Self.prefix, .claim)
-      let lastToken = cached.state.locks.lastToken
+      let lastToken = cached.state.locks.lastToken.rawValue
       let command: Command
       switch random.below(20) {
       case 0:
@@ -113,7 +113,7 @@ import Testing
         replies[0] == replies[1] && cached.output.eventBytes == uncached.output.eventBytes
       )
     }
-    #expect(cached.state.locks.lastToken > 40)
+    #expect(cached.state.locks.lastToken.rawValue > 40)
   }
 
   @Test func largeTransactionUnlocksAndWakesWaiterOnlyIfItCommits() throws {

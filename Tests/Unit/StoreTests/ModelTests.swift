@@ -58,7 +58,7 @@ import Testing
   @Test(arguments: seeds)
   func repliesMatchModelNearCounterLimits(seed: UInt64) throws {
     var state = ReplicatedState(limits: Self.limits, epoch: 254)
-    let revision = UInt64(Int64.max) - 1_000_000
+    let revision = Revision(UInt64(Int64.max) - 1_000_000)
     state.keyspace = MVCCStore(revision: revision, oldestRevision: revision, firstChange: 1 << 40)
     state.time = ClusterTime(1 << 63)
     state.appliedIndex = LogIndex(.max - 1_000_000)

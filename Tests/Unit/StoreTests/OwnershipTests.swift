@@ -74,9 +74,16 @@ import TestSupport
   @Test mutating func importedLeaseBelongsToUsersWhoMayWriteItsKeys() throws {
     let lease = try driver.grantLease(as: anna)
     try attach(["a1"], to: lease)
-    let slot = try #require(driver.state.leases.slot(of: lease))
+    let slot = try #require(driver.state.leases.slot(of: LeaseNumber(lease)))
     driver.state.leases.update(slot) {
-      $0 = LeaseRecord(id: lease, ttl: $0.ttl, owner: 0, isImplicit: false, user: 0, deadline: .max)
+      $0 = LeaseRecord(
+        id: $0.id,
+        ttl: $0.ttl,
+        owner: .zero,
+        isImplicit: false,
+        user: .zero,
+        deadline: .never
+      )
       $0.isImported = true
     }
     driver.state.rebuildQuotas()
@@ -177,7 +184,7 @@ import TestSupport
     let limit = 1 << 30 + StateHash.mix(1) >> 34 + 1_000_000
     let slot = table.insert(avoiding: { $0 >> 25 <= limit }, seed: 1) { id in
       attempts += 1
-      return Session(id: id, ttl: 1, label: [], user: 0, deadline: 1)
+      return Session(id: SessionID(id), ttl: 1, label: [], user: .zero, deadline: ClusterTime(1))
     }
     #expect(table.id(ofSlot: slot) >> 25 > limit && (2..<100).contains(attempts))
   }

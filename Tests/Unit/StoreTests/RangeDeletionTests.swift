@@ -222,7 +222,10 @@ import Testing
     else { return #expect(Bool(false)) }
     #expect(second != lease)
     #expect(try driver.openSession(id: 2).rawValue != nextSessionID)
-    #expect(driver.state.leases.slot(of: lease) != driver.state.leases.slot(of: second))
+    #expect(
+      driver.state.leases.slot(of: LeaseNumber(lease))
+        != driver.state.leases.slot(of: LeaseNumber(second))
+    )
   }
 
   /// The client chooses an ID for the first lease that collides with the ID that the store would
@@ -238,14 +241,14 @@ import Testing
       )
       #expect(reply == .leaseGranted(id: id, ttl: 100_000))
     }
-    #expect(driver.state.leases.slot(of: collidingID) == 0)
-    #expect(driver.state.leases.slot(of: 7) == 1)
+    #expect(driver.state.leases.slot(of: LeaseNumber(collidingID)) == 0)
+    #expect(driver.state.leases.slot(of: LeaseNumber(7)) == 1)
     driver.state = try ReplicatedState(chunks: driver.state.snapshotChunks())
-    #expect(driver.state.leases.slot(of: collidingID) == 0)
-    #expect(driver.state.leases.slot(of: 7) == 1)
+    #expect(driver.state.leases.slot(of: LeaseNumber(collidingID)) == 0)
+    #expect(driver.state.leases.slot(of: LeaseNumber(7)) == 1)
     _ = try driver.apply(requestID(session, 3), .revokeLease(collidingID))
-    #expect(driver.state.leases.slot(of: collidingID) == nil)
-    #expect(driver.state.leases.slot(of: 7) == 1)
+    #expect(driver.state.leases.slot(of: LeaseNumber(collidingID)) == nil)
+    #expect(driver.state.leases.slot(of: LeaseNumber(7)) == 1)
   }
 
   // Invariants: I10.

@@ -1,5 +1,6 @@
 import RoostBase
 @testable import RoostStore
+import RoostWire
 import TestSupport
 import Testing
 
@@ -10,10 +11,10 @@ import Testing
   private typealias Contents = [[UInt8]: [UInt8]]
 
   private static let metadata = KeyRecord.Metadata(
-    modified: 1,
-    created: 1,
+    modified: .initial,
+    created: .initial,
     version: 1,
-    lease: 0,
+    lease: .zero,
     position: 0
   )
 
@@ -71,26 +72,30 @@ import Testing
     let key: [UInt8] = [1, 2, 3]
     let value: [UInt8] = [4, 5]
     let narrow = KeyRecord.Metadata(
-      modified: 1 << 56 - 2,
-      created: 1 << 56 - 1 << 33 - 3,
+      modified: Revision(1 << 56 - 2),
+      created: Revision(1 << 56 - 1 << 33 - 3),
       version: 3,
-      lease: 0,
+      lease: .zero,
       position: 1 << 40 - 4
     )
-    let cases: [(field: WritableKeyPath<KeyRecord.Metadata, UInt64>, UInt64, Int)] = [
-      (\.version, 1 << 24 - 1, 32), (\.lease, .max, 40), (\.modified, 1 << 56, 72),
-      (\.created, .max, 72), (\.version, 1 << 24, 72), (\.position, 1 << 40, 72),
+    let cases: [(change: (inout KeyRecord.Metadata) -> Void, headerByteCount: Int)] = [
+      ({ $0.version = 1 << 24 - 1 }, 32),
+      ({ $0.lease = LeaseNumber(.max) }, 40),
+      ({ $0.modified = Revision(1 << 56) }, 72),
+      ({ $0.created = Revision(.max) }, 72),
+      ({ $0.version = 1 << 24 }, 72),
+      ({ $0.position = 1 << 40 }, 72),
     ]
-    for (field, number, headerByteCount) in cases {
+    for (change, headerByteCount) in cases {
       var metadata = narrow
-      metadata[keyPath: field] = number
+      change(&metadata)
       let original = allocator.make(key.span, value.span, metadata)
       let hash = original.hash
       let footprint = original.footprint
       let record = allocator.relocate(original)
       #expect(record.metadata == metadata && record.headerByteCount == headerByteCount)
       #expect(record.key + record.value == key + value && record.hash == hash)
-      #expect(footprint == (metadata.lease == 0 ? 109 : 217), "must not depend on the header")
+      #expect(footprint == (metadata.lease == .zero ? 109 : 217), "must not depend on the header")
     }
   }
 
@@ -99,8 +104,8 @@ import Testing
     var store = MVCCStore()
     let value = [UInt8](repeating: 7, count: 24)
     for step in UInt64(0)..<60 {
-      store.begin(at: 0)
-      store.put((step % 7).bigEndianBytes.span, value.span, lease: step % 3)
+      store.begin(at: .zero)
+      store.put((step % 7).bigEndianBytes.span, value.span, lease: LeaseNumber(step % 3))
       store.commit()
       let old = store.changes[step].previous
       let address = old.map { unsafe Int(bitPattern: $0.start) }

@@ -1,5 +1,6 @@
 import RoostBase
 @testable import RoostStore
+import RoostWire
 import TestSupport
 import Testing
 
@@ -54,10 +55,10 @@ import Testing
       key.span,
       [1, 2, 3].span,
       KeyRecord.Metadata(
-        modified: 1,
-        created: 1,
+        modified: .initial,
+        created: .initial,
         version: isLive ? 1 : 0,
-        lease: 0,
+        lease: .zero,
         position: position
       )
     )

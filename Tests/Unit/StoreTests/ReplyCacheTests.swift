@@ -9,7 +9,7 @@ import Testing
 
   private func key(expiry: UInt64, user: UInt64 = 0, isStandalone: Bool = false) -> OneShotKey {
     let id = OneShotID(high: isStandalone ? 1 << 63 : 0, low: 1)
-    return OneShotKey(id: id, expiry: ClusterTime(expiry), user: user)
+    return OneShotKey(id: id, expiry: ClusterTime(expiry), user: UserID(user))
   }
 
   @Test(arguments: [false, true])
@@ -18,7 +18,7 @@ import Testing
     cache.insert(reply.span, for: key(expiry: 10, isStandalone: isStandalone))
     let found = cache.reply(for: key(expiry: 20, isStandalone: isStandalone), at: .zero)
     #expect(found?.valueByteCount == (isStandalone ? reply.count : nil))
-    #expect(cache.nextDeadline == (isStandalone ? 21 : 11))
+    #expect(cache.nextDeadline == ClusterTime(isStandalone ? 21 : 11))
     var quotas = QuotaLedger()
     cache.removeExpired(at: ClusterTime(21), limit: 1, quotas: &quotas)
     #expect(cache.isEmpty)
@@ -29,7 +29,7 @@ import Testing
     cache.insert(reply.span, for: key(expiry: 10, user: 1))
     #expect(cache.reply(for: key(expiry: 10, user: 1), at: .zero) != nil)
     #expect(cache.reply(for: key(expiry: 10, user: 2), at: .zero) == nil)
-    #expect(cache.ambiguousReply(for: key(expiry: 10, user: 2), at: .zero)?.user == 1)
+    #expect(cache.ambiguousReply(for: key(expiry: 10, user: 2), at: .zero)?.user == UserID(1))
     #expect(cache.ambiguousReply(for: key(expiry: 10), at: .zero) != nil)
     cache.insert(reply.span, for: key(expiry: 10, user: 1, isStandalone: true))
     let otherUsersKey = key(expiry: 10, user: 2, isStandalone: true)
@@ -64,7 +64,7 @@ import Testing
     var quotas = QuotaLedger()
     for expiry: UInt64 in 1...3 {
       cache.insert(reply.span, for: key(expiry: expiry))
-      quotas.chargeOneShot(1, byteCount: reply.count, to: 0)
+      quotas.chargeOneShot(1, byteCount: reply.count, to: .zero)
     }
     cache.removeExpired(at: ClusterTime(3), limit: 1, quotas: &quotas)
     #expect(quotas.total[.oneShots] == 2)

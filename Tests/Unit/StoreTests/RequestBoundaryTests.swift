@@ -20,7 +20,7 @@ import Testing
   @Test func clientAndNodeCannotUseEachOthersSessions() throws {
     var driver = Driver()
     let client = try driver.openSession()
-    let slot = try driver.state.insertNodeSession(ttl: TimeToLive(milliseconds: 1000), user: 0)
+    let slot = try driver.state.insertNodeSession(ttl: TimeToLive(milliseconds: 1000), user: .zero)
     let ids = [client.rawValue + 1, driver.state.sessions.id(ofSlot: slot)]
     let codes = try ids.map { try driver.apply(requestID(SessionID($0), 1), put("a", "1")).code }
     #expect(codes == [.sessionExpired, .sessionExpired])
@@ -83,7 +83,7 @@ import Testing
     _ = try driver.apply(requestID(session, 2), .acquire(Acquire([.init([1], .exclusive)])))
     // Two timers are allowed for each of the session, the lease, the lock, and its request.
     let counts = (UInt64(1)...264).map { id in
-      driver.state.schedule(Timer(time: .max, kind: .lockWaitTimeout, id: id))
+      driver.state.schedule(Timer(time: .never, kind: .lockWaitTimeout, id: id))
       return driver.state.timers.count
     }
     #expect(counts.max() == 256 + 2 * 4 + 1 && counts.last != counts.max())
@@ -101,7 +101,7 @@ import Testing
     let granted = locks.grantWaiters(
       &pending,
       steps: &steps,
-      at: driver.time,
+      at: ClusterTime(driver.time),
       sessions: sessions,
       keyspace: MVCCStore()
     )

@@ -7,17 +7,17 @@ public import RoostBase
 @usableFromInline
 package enum ReplyWriter {
   @inlinable
-  package static func beginDeleted(revision: UInt64, in output: inout [UInt8]) {
+  package static func beginDeleted(revision: Revision, in output: inout [UInt8]) {
     begin(.deleted, revision: revision, in: &output)
   }
 
   @inlinable
-  package static func beginValue(revision: UInt64, in output: inout [UInt8]) {
+  package static func beginValue(revision: Revision, in output: inout [UInt8]) {
     begin(.value, revision: revision, in: &output)
   }
 
   @inlinable
-  package static func beginPage(revision: UInt64, in output: inout [UInt8]) {
+  package static func beginPage(revision: Revision, in output: inout [UInt8]) {
     begin(.page, revision: revision, in: &output)
   }
 
@@ -29,7 +29,7 @@ package enum ReplyWriter {
   /// Appends the fields that precede a transaction's results, for `finishTransaction` to fill in.
   @inlinable
   package static func reserveTransaction(in output: inout [UInt8]) {
-    begin(.transaction, revision: 0, in: &output)
+    begin(.transaction, revision: .zero, in: &output)
     output.append(0)
     output.append(littleEndian: UInt16(0))
   }
@@ -37,12 +37,12 @@ package enum ReplyWriter {
   @inlinable
   package static func finishTransaction(
     at start: Int,
-    revision: UInt64,
+    revision: Revision,
     succeeded: Bool,
     resultCount: Int,
     in output: inout [UInt8]
   ) {
-    output.overwrite(at: start + 3, littleEndian: revision)
+    output.overwrite(at: start + 3, littleEndian: revision.rawValue)
     output[start + 11] = succeeded ? 1 : 0
     output.overwrite(at: start + 12, littleEndian: UInt16(resultCount))
   }
@@ -93,9 +93,9 @@ package enum ReplyWriter {
   }
 
   @inlinable
-  static func begin(_ kind: ReplyKind, revision: UInt64, in output: inout [UInt8]) {
+  static func begin(_ kind: ReplyKind, revision: Revision, in output: inout [UInt8]) {
     let start = output.appendZeros(11)
     output[start + 2] = kind.rawValue
-    output.overwrite(at: start + 3, littleEndian: revision)
+    output.overwrite(at: start + 3, littleEndian: revision.rawValue)
   }
 }

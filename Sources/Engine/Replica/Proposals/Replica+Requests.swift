@@ -236,7 +236,7 @@ extension Replica {
     let header = RequestHeader(bytes)
     var sender = OpenBatch.Sender(credential: credential)
     if state.isAuthEnabled {
-      sender.user = state.userID(of: Request.credential(in: bytes) ?? credential)
+      sender.user = state.userID(of: Request.credential(in: bytes) ?? credential).rawValue
     }
     if let failure = admit(header, bytes, of: sender.user) {
       respond(waiter, failure, into: &effects)

@@ -136,7 +136,7 @@ extension Server {
       return replica.handleRequest(request, from: client, now: now, into: &effects)
     }
     var ticket = client
-    let user = replica.state.userID(of: client.credential)
+    let user = replica.state.userID(of: client.credential).rawValue
     if ticket.nodeSequence == nil {
       ticket.nodeSequence = nodeSessions.allocate(for: user, now: now)
     }

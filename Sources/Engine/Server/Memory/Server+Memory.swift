@@ -68,7 +68,7 @@ extension Server {
   /// Returns the user that pays for a connection, which is one admin for all clients without auth.
   func payingUser(for credential: Credential) -> MemoryLedger.User {
     MemoryLedger.User(
-      id: replica.state.isAuthEnabled ? replica.state.userID(of: credential) : 0,
+      id: replica.state.isAuthEnabled ? replica.state.userID(of: credential).rawValue : 0,
       isAdmin: replica.state.authorizationError(of: .administer, by: credential) == nil
     )
   }

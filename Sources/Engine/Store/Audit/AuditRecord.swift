@@ -1,4 +1,5 @@
 package import RoostBase
+package import RoostWire
 
 /// The changes that a node records in its audit log.
 package enum AuditLevel: Sendable {
@@ -27,7 +28,7 @@ package struct AuditRecord: Equatable, Sendable {
   /// The affected keys, locks, users, or members.
   package var subjects: [[UInt8]]
   /// The revision that the change created, or `nil` if it didn't change any keys.
-  package var revision: UInt64?
+  package var revision: Revision?
   /// The number of changed keys if they are too many to list, or of repeats of an event.
   package var count: Int?
   package var outcome = "success"
@@ -56,7 +57,7 @@ package struct AuditRecord: Equatable, Sendable {
       JSON.Member("user", user), JSON.Member("action", .string(action)),
       JSON.Member("subjects", .array(subjects.map { JSON(bytes: $0) })),
     ]
-    if let revision { members.append(JSON.Member("revision", .number(revision))) }
+    if let revision { members.append(JSON.Member("revision", .number(revision.rawValue))) }
     if let count { members.append(JSON.Member("count", .number(count))) }
     return members + [JSON.Member("outcome", .string(outcome))]
   }

@@ -76,7 +76,7 @@ extension ReplicatedState {
 
   /// Appends one record for each lease or session whose keys were deleted by a timer.
   func auditExpirations(from firstChange: UInt64, into output: inout AppliedOutput) {
-    var lastRevision: UInt64?
+    var lastRevision: Revision?
     for position in firstChange..<keyspace.changes.nextPosition {
       let revision = keyspace.changes.revisionAndTime(of: position).revision
       if revision != lastRevision {

@@ -10,15 +10,15 @@ package enum Access: Hashable, Sendable {
   case read(KeyRange)
   case write(KeyRange)
   /// Attaches keys to a lease or session.
-  case attach(UInt64)
+  case attach(LeaseNumber)
   /// Acts as the owner of a lease or session.
-  case lease(UInt64)
+  case lease(LeaseNumber)
   /// Reads the remaining TTL of a lease or session.
-  case inspectLease(UInt64)
+  case inspectLease(LeaseNumber)
   /// Lists the keys attached to a lease or session.
-  case listAttachedKeys(UInt64)
+  case listAttachedKeys(LeaseNumber)
   /// Deletes the keys attached to a lease or session.
-  case deleteAttachedKeys(UInt64)
+  case deleteAttachedKeys(LeaseNumber)
   case lock([UInt8])
   /// Writes as the holder of a lock.
   case fence(Fence)
@@ -89,10 +89,10 @@ extension Access {
       body(.authenticated)
     // Ownership is checked per lease on execution, so that one ID can't fail a whole batch.
     case .renewLeases: body(.authenticated)
-    case .outcome(let outcome): body(.lease(outcome.session.rawValue))
+    case .outcome(let outcome): body(.lease(outcome.session.asLease))
     case .revokeLease(let id):
-      body(.lease(id))
-      body(.deleteAttachedKeys(id))
+      body(.lease(LeaseNumber(id)))
+      body(.deleteAttachedKeys(LeaseNumber(id)))
     case .acquire(let acquire):
       for target in acquire.targets {
         body(.lock(target.name))
@@ -156,7 +156,7 @@ extension Access {
   ) {
     body(.write(Self.key(key)))
     if options.wantsPrevious || options.condition != nil { body(.read(Self.key(key))) }
-    if case .lease(let id) = options.lifetime { body(.attach(id)) }
+    if case .lease(let id) = options.lifetime { body(.attach(LeaseNumber(id))) }
     forEach(in: options.fence, body)
   }
 
@@ -186,10 +186,10 @@ extension Access {
     // Without `monitor`, the reply contains only the revisions and the time.
     case .status: body(.authenticated)
     case .sessions, .leases, .locks: body(.monitor)
-    case .lease(let id, limit: 0): body(.inspectLease(id))
+    case .lease(let id, limit: 0): body(.inspectLease(LeaseNumber(id)))
     case .lease(let id, _), .leaseKeys(let id, _, _):
-      body(.lease(id))
-      body(.listAttachedKeys(id))
+      body(.lease(LeaseNumber(id)))
+      body(.listAttachedKeys(LeaseNumber(id)))
     case .lock(let name, _): body(.inspectLock(name))
     case .machine: body(.machine)
     case .currentUser: body(.anyone)

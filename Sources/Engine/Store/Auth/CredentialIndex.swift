@@ -7,13 +7,13 @@ struct CredentialIndex: Sendable {
     let credential: Credential
     /// The user's index in the user table.
     let user: Int
-    let expiry: UInt64
+    let expiry: ClusterTime
   }
 
   /// The entries, sorted by credential.
   private var entries: [Entry]
   /// The expiry of each entry, in ascending order.
-  private var expiries: [UInt64]
+  private var expiries: [ClusterTime]
 
   init(_ entries: [Entry] = []) {
     self.entries = entries.sorted { $0.credential < $1.credential }
@@ -23,15 +23,15 @@ struct CredentialIndex: Sendable {
   func contains(_ credential: Credential) -> Bool { entry(for: credential) != nil }
 
   /// Returns the index of the credential's user, or `nil` if the credential is unknown or expired.
-  func userIndex(of credential: Credential, at time: UInt64) -> Int? {
+  func userIndex(of credential: Credential, at time: ClusterTime) -> Int? {
     guard let entry = entry(for: credential), entry.expiry > time else { return nil }
     return entry.user
   }
 
-  /// Returns the earliest token expiration after `time`, or `UInt64.max` if there is none.
-  func nextExpiry(after time: UInt64) -> UInt64 {
+  /// Returns the earliest token expiration after `time`, or ``ClusterTime/never`` if there is none.
+  func nextExpiry(after time: ClusterTime) -> ClusterTime {
     let index = expiries.partitionPoint { $0 <= time }
-    return index < expiries.count ? expiries[index] : .max
+    return index < expiries.count ? expiries[index] : .never
   }
 
   /// Makes `updated` the entries of one user, leaving those that it already has in place.

@@ -39,7 +39,7 @@ extension ReplicatedState {
 
   /// Authorizes an access that doesn't go through the log, returning `nil` if it is permitted.
   package func authorizationError(of access: Access, by credential: Credential) -> Failure? {
-    let principal = users.principal(with: credential, at: time.rawValue)
+    let principal = users.principal(with: credential, at: time)
     guard !permits(access, principal) else { return nil }
     return principal.userIndex.map { denial(of: access, to: $0) } ?? Failure(.notAuthenticated)
   }
@@ -74,7 +74,7 @@ extension ReplicatedState {
   }
 
   /// Returns whether the principal may learn the ID and details of a session or lease.
-  func canInspect(_ id: UInt64, _ principal: Principal) -> Bool {
+  func canInspect(_ id: LeaseNumber, _ principal: Principal) -> Bool {
     permits(.lease(id), principal) || permits(.monitor, principal)
   }
 
@@ -108,14 +108,14 @@ extension ReplicatedState {
   /// An implicit lease, which a write with a TTL creates, counts toward a user's quota but belongs
   /// to its key. A lease imported from etcd has no owner, so etcd's rule applies: it belongs to
   /// every user who may write all of its keys.
-  private func owns(_ id: UInt64, _ userIndex: Int) -> Bool {
+  private func owns(_ id: LeaseNumber, _ userIndex: Int) -> Bool {
     let user = users[userIndex].id
     if let slot = leases.slot(of: id) {
       return leases.withElement(slot) { $0.isImported }
         ? areAllKeys(on: id, in: \.writable, of: userIndex)
         : leases.withElement(slot) { $0.user == user && !$0.isImplicit }
     }
-    guard let slot = sessions.slot(of: id) else { return true }
+    guard let slot = sessions.slot(of: id.asSession) else { return true }
     return sessions.withElement(slot) { $0.user == user }
   }
 
@@ -124,9 +124,9 @@ extension ReplicatedState {
   /// Fencing tokens are sequential and easy to guess, so presenting one doesn't prove that the
   /// caller holds the lock.
   private func holdsOrIsStale(_ fence: Fence, _ userIndex: Int) -> Bool {
-    guard let slot = locks.findRequest(withToken: fence.token) else { return true }
+    guard let slot = locks.findRequest(of: fence) else { return true }
     let session = locks.requests.withElement(slot) { $0.session }
-    return owns(session, userIndex) || !isFenceValid(fence)
+    return owns(session.asLease, userIndex) || !isFenceValid(fence)
   }
 
   // MARK: Attached keys
@@ -134,7 +134,7 @@ extension ReplicatedState {
   // Both searches skip from prefix to prefix, so their cost doesn't grow with the number of keys.
 
   /// Returns whether any key attached to a lease or session matches one of the prefixes.
-  private func hasKey(on id: UInt64, in prefixes: PrefixSet) -> Bool {
+  private func hasKey(on id: LeaseNumber, in prefixes: PrefixSet) -> Bool {
     var start: [UInt8]? = []
     while let key = start.flatMap({ firstKey(on: id, from: $0) }) {
       if prefixes.matches(key.span) { return true }
@@ -145,7 +145,7 @@ extension ReplicatedState {
 
   /// Returns whether every key attached to a lease or session matches one of the user's prefixes.
   private func areAllKeys(
-    on id: UInt64,
+    on id: LeaseNumber,
     in select: (Permissions) -> PrefixSet,
     of userIndex: Int
   ) -> Bool {
@@ -159,7 +159,7 @@ extension ReplicatedState {
     return true
   }
 
-  private func firstKey(on id: UInt64, from key: [UInt8]) -> [UInt8]? {
+  private func firstKey(on id: LeaseNumber, from key: [UInt8]) -> [UInt8]? {
     let start = MVCCStore.attachmentKey(id, key)
     let end = KeyRange(prefix: MVCCStore.attachmentKey(id)).end
     var first: [UInt8]?

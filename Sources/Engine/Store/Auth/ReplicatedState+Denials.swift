@@ -18,15 +18,15 @@ extension ReplicatedState {
       let command = try? decodeCommand(request.extracting(droppingFirst: offset))
     else { return Failure(.permissionDenied) }
     let credential = Request.credential(in: request) ?? .none
-    let principal = users.principal(with: credential, at: time.rawValue)
+    let principal = users.principal(with: credential, at: time)
     if let userIndex = principal.userIndex, !isAdmin(principal) {
       let access = deniedAccess(of: userIndex) { check in
         if case .session(let session, _, _) = identity, !session.isNodeOwned,
           case .closeSession = command
         {
-          check(.deleteAttachedKeys(session.rawValue))
+          check(.deleteAttachedKeys(session.asLease))
         }
-        if case .renewLeases(let ids) = command { for id in ids { check(.lease(id)) } }
+        if case .renewLeases(let ids) = command { for id in ids { check(.lease(LeaseNumber(id))) } }
         Access.forEach(in: command, check)
       }
       if let access { return denial(of: access, to: userIndex, action: Self.action(of: command)) }

@@ -30,7 +30,7 @@ extension ReplicatedState {
   package var credentialValidator: (@Sendable (Credential) -> Bool)? {
     guard users.isAuthEnabled else { return nil }
     return { [credentials = users.credentials, time] credential in
-      credential == .owner || credentials.userIndex(of: credential, at: time.rawValue) != nil
+      credential == .owner || credentials.userIndex(of: credential, at: time) != nil
     }
   }
 
@@ -39,7 +39,7 @@ extension ReplicatedState {
   }
   /// The time at which the next token expires.
   package var nextTokenExpiry: ClusterTime {
-    ClusterTime(users.credentials.nextExpiry(after: time.rawValue))
+    users.credentials.nextExpiry(after: time)
   }
 
   /// Enables authentication in a new cluster's state, for the holder of the admin certificate.
@@ -57,8 +57,8 @@ extension ReplicatedState {
   ///
   /// This also works while auth is disabled, so users keep their sessions and leases once it is
   /// enabled.
-  package func userID(of credential: Credential) -> UInt64 {
-    users.userIndex(of: credential, at: time.rawValue).map { users[$0].id } ?? 0
+  package func userID(of credential: Credential) -> UserID {
+    users.userIndex(of: credential, at: time).map { users[$0].id } ?? .zero
   }
 
   /// Returns an error code unless the principal owns the session or is unrestricted.
@@ -70,8 +70,8 @@ extension ReplicatedState {
   }
 
   /// Returns the ID of the user that opened a session, or `nil` if the session is unknown.
-  package func owner(of session: SessionID) -> UInt64? {
-    sessions.slot(of: session.rawValue).map { sessions.withElement($0) { $0.user } }
+  package func owner(of session: SessionID) -> UserID? {
+    sessions.slot(of: session).map { sessions.withElement($0) { $0.user } }
   }
 
   /// Returns whether the client with `credential` may receive a session's events.
@@ -79,10 +79,10 @@ extension ReplicatedState {
   /// The result is `nil` if the client is subject to permission checks and this replica doesn't
   /// know the session.
   package func canReceiveEvents(of session: SessionID, with credential: Credential) -> Bool? {
-    let principal = users.principal(with: credential, at: time.rawValue)
+    let principal = users.principal(with: credential, at: time)
     guard !principal.isUnrestricted else { return true }
     guard principal.userIndex != nil else { return false }
-    return sessions.slot(of: session.rawValue).map {
+    return sessions.slot(of: session).map {
       authorizationError(for: principal, sessionSlot: $0) == nil
     }
   }
@@ -90,41 +90,42 @@ extension ReplicatedState {
   /// Returns the user's per-node rate limits, or `nil` if there are none.
   package func rateLimits(of credential: Credential) -> RateLimits? {
     guard users.isAuthEnabled, users.hasRateLimits,
-      let userIndex = users.userIndex(of: credential, at: time.rawValue)
+      let userIndex = users.userIndex(of: credential, at: time)
     else { return nil }
     return users.rateLimits(of: userIndex)
   }
 
   /// Returns whether a request renews or releases a session, lease, or lock of the given user.
-  package func isHeld(by user: UInt64, subjectOf request: Request) -> Bool {
-    func ownsLease(_ id: UInt64) -> Bool {
+  package func isHeld(by user: UserID, subjectOf request: Request) -> Bool {
+    func ownsLease(_ id: LeaseNumber) -> Bool {
       liveLease(id).map { leases.withElement($0) { $0.user == user && !$0.isImplicit } } ?? false
     }
     func ownsSession(_ id: SessionID) -> Bool { liveSession(id) != nil && owner(of: id) == user }
-    func ownsGrant(_ token: UInt64) -> Bool {
+    func ownsGrant(_ token: LockToken) -> Bool {
       locks.findRequest(withToken: token).flatMap { locks.requests[$0] }
-        .map { ownsSession(SessionID($0.session)) } ?? false
+        .map { ownsSession($0.session) } ?? false
     }
     switch (request.command, request.identity) {
     case (.keepAlive, .session(let id, _, _)), (.keepAliveWithGrants, .session(let id, _, _)),
       (.closeSession, .session(let id, _, _)):
       return ownsSession(id)
-    case (.renewLeases(let ids), _): return ids.contains(where: ownsLease)
-    case (.revokeLease(let id), _): return ownsLease(id)
-    case (.release(let release), _): return ownsGrant(release.token)
-    case (.renewGrant(let fence), _), (.releaseGrant(let fence), _): return ownsGrant(fence.token)
+    case (.renewLeases(let ids), _): return ids.contains { ownsLease(LeaseNumber($0)) }
+    case (.revokeLease(let id), _): return ownsLease(LeaseNumber(id))
+    case (.release(let release), _): return ownsGrant(LockToken(release.token))
+    case (.renewGrant(let fence), _), (.releaseGrant(let fence), _):
+      return ownsGrant(LockToken(fence.token))
     default: return false
     }
   }
 
   /// Returns the name of the credential's user, or `nil` if there is none.
   package func userName(of credential: Credential) -> [UInt8]? {
-    users.userIndex(of: credential, at: time.rawValue).map { users[$0].name }
+    users.userIndex(of: credential, at: time).map { users[$0].name }
   }
 
   /// Returns the label of a token, or `nil` if the credential is unknown or a certificate's.
   package func tokenLabel(of credential: Credential) -> [UInt8]? {
-    guard let index = users.userIndex(of: credential, at: time.rawValue) else { return nil }
+    guard let index = users.userIndex(of: credential, at: time) else { return nil }
     return users[index].tokens.first { $0.credential == credential }?.label
   }
 
@@ -139,7 +140,7 @@ extension ReplicatedState {
       change,
       by: caller.credential,
       at: appliedIndex.rawValue,
-      time.rawValue
+      time
     )
     hash(change)
     quotas.reconcile(with: users)
@@ -156,12 +157,11 @@ extension ReplicatedState {
   }
 
   private func describe(_ user: UserTable.User, at time: ClusterTime) -> UserInfo {
-    let now = time.rawValue
     let tokens = user.tokens.map { token in
-      let remainingTTL = (token.expiry - min(token.expiry, now)) / 1_000_000
+      let remainingTTL = token.expiry.nanoseconds(since: time) / 1_000_000
       return UserInfo.Token(
         label: token.label,
-        remaining: token.expiry == .max ? .max : remainingTTL
+        remaining: token.expiry == .never ? .max : remainingTTL
       )
     }
     return UserInfo(name: user.name, rules: user.rules, tokens: tokens)
@@ -170,7 +170,7 @@ extension ReplicatedState {
   /// Appends a reply that describes the caller's user, or an empty list if it is unauthenticated.
   func reportUser(of credential: Credential, into output: inout [UInt8]) {
     var list: [UserInfo] = []
-    if let userIndex = users.userIndex(of: credential, at: time.rawValue) {
+    if let userIndex = users.userIndex(of: credential, at: time) {
       let matchingTokens = users[userIndex].tokens.filter { $0.credential == credential }
       var user = users[userIndex]
       user.tokens = matchingTokens
@@ -185,7 +185,7 @@ extension ReplicatedState {
   func reportRoles(of credential: Credential, into output: inout [UInt8]) {
     var list: [UserInfo] = []
     var byteCount = 0
-    if let caller = users.userIndex(of: credential, at: time.rawValue) {
+    if let caller = users.userIndex(of: credential, at: time) {
       for index in [caller] + users[caller].inheritedRoles
       where byteCount < limits.pageBytes {
         let info = UserInfo(name: users[index].name, rules: users[index].rules)

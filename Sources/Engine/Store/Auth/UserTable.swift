@@ -1,5 +1,5 @@
 import RoostBase
-import RoostWire
+package import RoostWire
 
 /// The users, their permissions, and their credentials.
 ///
@@ -10,15 +10,15 @@ struct UserTable: Sendable {
   struct Token: Sendable {
     let label: [UInt8]
     let credential: Credential
-    /// The expiration in nanoseconds of cluster time, or `UInt64.max` if the token never expires.
-    var expiry: UInt64
+    /// The expiration time, or ``ClusterTime/never`` if the token never expires.
+    var expiry: ClusterTime
     /// The salt that derives the token from the user's password, or `nil` if the token is random.
     var salt: PasswordSalt?
   }
 
   struct User: Sendable {
     /// A unique ID that is never reused, so a new user can't take over a deleted user's resources.
-    let id: UInt64
+    let id: UserID
     let name: [UInt8]
     /// The credential that a client gets by presenting a certificate with this user's name as its
     /// common name.
@@ -29,7 +29,7 @@ struct UserTable: Sendable {
     /// The indexes of the users that this user inherits rules from.
     var inheritedRoles: [Int] = []
 
-    init(id: UInt64, name: [UInt8]) {
+    init(id: UserID, name: [UInt8]) {
       self.id = id
       self.name = name
       certificate = Credential(commonName: name.span)
@@ -37,7 +37,7 @@ struct UserTable: Sendable {
 
     /// The size that counts toward ``UserTable/byteLimit``.
     fileprivate var byteCount: Int {
-      guard id != 0 else { return 0 }
+      guard id != .zero else { return 0 }
       var count = tokens.reduce(64 + name.count) { $0 + 64 + $1.label.count }
       for rule in rules {
         count += 16
@@ -51,8 +51,8 @@ struct UserTable: Sendable {
     }
 
     fileprivate func credentialEntries(at index: Int) -> [CredentialIndex.Entry] {
-      guard id != 0 else { return [] }
-      return [CredentialIndex.Entry(credential: certificate, user: index, expiry: .max)]
+      guard id != .zero else { return [] }
+      return [CredentialIndex.Entry(credential: certificate, user: index, expiry: .never)]
         + tokens.map { .init(credential: $0.credential, user: index, expiry: $0.expiry) }
     }
   }
@@ -66,7 +66,7 @@ struct UserTable: Sendable {
   /// The maximum total size of all names, rules, and tokens.
   static let byteLimit = 4 << 20
   /// The element of ``records`` at an index that isn't in use.
-  private static let vacancy = User(id: 0, name: [])
+  private static let vacancy = User(id: .zero, name: [])
 
   /// Whether permissions are enforced.
   private(set) var isAuthEnabled = false
@@ -78,7 +78,7 @@ struct UserTable: Sendable {
   private var vacantIndexes: [Int] = []
   /// The indexes of the users, sorted by name.
   private var indexesByName: [Int] = []
-  private var lastUserID: UInt64 = 0
+  private var lastUserID = UserID.zero
   /// The index of the last log entry that changed the table.
   private(set) var lastChangeIndex: UInt64 = 0 { didSet { changeCount += 1 } }
   /// The number of changes since the table was loaded, which isn't replicated.
@@ -102,7 +102,7 @@ struct UserTable: Sendable {
   // MARK: Authentication
 
   /// Returns the principal that the credential authenticates at `time`.
-  func principal(with credential: Credential, at time: UInt64) -> Principal {
+  func principal(with credential: Credential, at time: ClusterTime) -> Principal {
     guard isAuthEnabled, credential != .owner else {
       return Principal(userIndex: nil, isUnrestricted: true)
     }
@@ -114,7 +114,7 @@ struct UserTable: Sendable {
   }
 
   /// Returns the index of the credential's user, or `nil` if the credential is unknown or expired.
-  func userIndex(of credential: Credential, at time: UInt64) -> Int? {
+  func userIndex(of credential: Credential, at time: ClusterTime) -> Int? {
     guard credential != .none else { return nil }
     return credentials.userIndex(of: credential, at: time)
       ?? credentials.userIndex(of: credential.delegated, at: time)
@@ -238,7 +238,7 @@ struct UserTable: Sendable {
     _ change: UserChange,
     by caller: Credential,
     at index: UInt64,
-    _ time: UInt64
+    _ time: ClusterTime
   ) throws(Failure) -> User? {
     var edit: Edit?
     var enablesAuth = isAuthEnabled
@@ -248,14 +248,14 @@ struct UserTable: Sendable {
       edit = try changingRules(of: name, adding: added, removing: removed)
     case .remove(let name): edit = try removing(name)
     case .addToken(let name, let label, let ttl, let credential):
-      let expiry = ttl == 0 ? UInt64.max : time.addingSaturating(ttl.millisecondsAsNanoseconds)
+      let expiry = ttl == 0 ? .never : time.adding(nanoseconds: ttl.millisecondsAsNanoseconds)
       edit = try adding(Token(label: label, credential: credential, expiry: expiry), to: find(name))
     case .removeToken(let name, let label): edit = try removingToken(label, of: name)
     case .setPassword(let name, let salt, let credential):
       var original = try find(name)
       original.user.tokens.removeAll { $0.salt != nil }
       let label = PasswordSalt.tokenLabel
-      let token = Token(label: label, credential: credential, expiry: .max, salt: salt)
+      let token = Token(label: label, credential: credential, expiry: .never, salt: salt)
       edit = try adding(token, to: original)
     case .setAuthEnabled(let isEnabled, let credential):
       enablesAuth = isEnabled
@@ -284,7 +284,7 @@ struct UserTable: Sendable {
 
   /// Returns whether an admin can still authenticate after an edit, with an unexpired token or with
   /// the caller's certificate.
-  private func hasUsableAdmin(after edit: Edit?, caller: Credential, at time: UInt64) -> Bool {
+  private func hasUsableAdmin(after edit: Edit?, caller: Credential, at time: ClusterTime) -> Bool {
     let editedIndex = edit?.index
     let isEditedAdmin = edit?.user.permissions.isAdmin ?? false
     func isUsableAdmin(_ user: borrowing User) -> Bool {
@@ -305,7 +305,7 @@ struct UserTable: Sendable {
 
   private func findOrCreate(_ name: [UInt8]) throws(Failure) -> Edit {
     if let index = userIndex(named: name) { return Edit(index: index, user: records[index]) }
-    let user = User(id: lastUserID + 1, name: name)
+    let user = User(id: lastUserID.next, name: name)
     guard !credentials.contains(user.certificate) else {
       throw Self.invalidConfiguration("this user's certificate credential is in use as a token")
     }
@@ -416,7 +416,7 @@ struct UserTable: Sendable {
       suffix += 1
       label = Array("initial-\(suffix)".utf8)
     }
-    return try adding(Token(label: label, credential: credential, expiry: .max), to: edit)
+    return try adding(Token(label: label, credential: credential, expiry: .never), to: edit)
   }
 
   private func growth(from edit: Edit) -> Int {
@@ -432,11 +432,11 @@ struct UserTable: Sendable {
       records.append(Self.vacancy)
       vacantIndexes.append(index)
     }
-    if records[index].id == 0 {
+    if records[index].id == .zero {
       vacantIndexes.removeLast()
       indexesByName.insert(index, at: position(of: user.name))
       lastUserID = user.id
-    } else if user.id == 0 {
+    } else if user.id == .zero {
       indexesByName.remove(at: position(of: records[index].name))
       vacantIndexes.append(index)
     }
@@ -447,7 +447,7 @@ struct UserTable: Sendable {
   }
 
   /// Removes all users and enables auth, as of the log entry at `index`.
-  mutating func denyAccess(reservingIDsThrough userID: UInt64, at index: UInt64) {
+  mutating func denyAccess(reservingIDsThrough userID: UserID, at index: UInt64) {
     let lastID = max(lastUserID, userID)
     self = UserTable()
     isAuthEnabled = true
@@ -458,7 +458,7 @@ struct UserTable: Sendable {
   /// Enables authentication in an unused table, with an admin who has only a client certificate.
   mutating func createFirstAdmin() {
     precondition(isUnused, "the user table is in use")
-    var user = User(id: 1, name: Array(Credential.adminName.utf8))
+    var user = User(id: UserID(1), name: Array(Credential.adminName.utf8))
     user.rules = [.admin]
     user.permissions = Permissions([.admin])
     commit(Edit(index: 0, user: user))
@@ -493,7 +493,7 @@ struct UserTable: Sendable {
 /// The requests and bytes per second that a user may send to one node, where `nil` is unlimited.
 package struct RateLimits: Hashable, Sendable {
   /// The user's ID.
-  package let user: UInt64
+  package let user: UserID
   package let requests: UInt64?
   package let bytes: UInt64?
 }
@@ -517,10 +517,10 @@ package struct RateLimits: Hashable, Sendable {
 extension UserTable: WireCodable {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
     isAuthEnabled = try input.readFlag("auth enabled")
-    lastUserID = try input.read()
+    lastUserID = try UserID(decoding: &input)
     lastChangeIndex = try input.read()
     for _ in 0..<(try input.read(UInt32.self)) {
-      var user = User(id: try input.read(), name: try input.readUserName())
+      var user = User(id: try UserID(decoding: &input), name: try input.readUserName())
       guard records.last.map({ KeyRecord.compare($0.name.span, user.name.span) < 0 }) ?? true else {
         throw .invalid("user sort order")
       }
@@ -532,7 +532,7 @@ extension UserTable: WireCodable {
           Token(
             label: try input.readUserName(),
             credential: try Credential(decoding: &input),
-            expiry: try input.read(),
+            expiry: try ClusterTime(decoding: &input),
             salt: try input.readFlag("password") ? try PasswordSalt(decoding: &input) : nil
           )
         )
@@ -544,12 +544,12 @@ extension UserTable: WireCodable {
 
   func encode(into output: inout [UInt8]) {
     output.append(isAuthEnabled ? 1 : 0)
-    output.append(littleEndian: lastUserID)
+    lastUserID.encode(into: &output)
     output.append(littleEndian: lastChangeIndex)
     output.append(littleEndian: UInt32(indexesByName.count))
     for index in indexesByName {
       let user = records[index]
-      output.append(littleEndian: user.id)
+      user.id.encode(into: &output)
       output.append(short: user.name)
       output.append(littleEndian: UInt16(user.rules.count))
       for rule in user.rules { rule.encode(into: &output) }
@@ -557,7 +557,7 @@ extension UserTable: WireCodable {
       for token in user.tokens {
         output.append(short: token.label)
         token.credential.encode(into: &output)
-        output.append(littleEndian: token.expiry)
+        token.expiry.encode(into: &output)
         output.append(token.salt == nil ? 0 : 1)
         token.salt?.encode(into: &output)
       }

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostWire
 
 /// An immutable version of a key, stored in a ``RecordAllocator`` slot.
 ///
@@ -34,19 +35,20 @@ import RoostBase
 
   /// The MVCC fields of the record header.
   struct Metadata: Equatable, Sendable {
-    var modified: UInt64
-    var created: UInt64
+    var modified: Revision
+    var created: Revision
     var version: UInt64
-    var lease: UInt64
+    var lease: LeaseNumber
     var position: UInt64
 
     /// The length of the shortest header that holds these fields.
     @inline(__always)
     var headerByteCount: Int {
-      guard (modified | created) >> 56 | version >> 24 | position >> 40 == 0 else {
+      let revisionBits = modified.rawValue | created.rawValue
+      guard revisionBits >> 56 | version >> 24 | position >> 40 == 0 else {
         return wideHeaderByteCount
       }
-      return lease == 0 ? shortHeaderByteCount : leaseHeaderByteCount
+      return lease == .zero ? shortHeaderByteCount : leaseHeaderByteCount
     }
   }
 
@@ -70,15 +72,15 @@ import RoostBase
     // A revision's field has 7 bytes, so its 8-byte store also covers the byte before the field.
     // The stores go from high offsets to low ones, so that the next store overwrites that byte.
     store(metadata.position << 24 | metadata.version, at: 24)
-    store(metadata.created << 8, at: 16)
-    store(metadata.modified << 8, at: 9)
+    store(metadata.created.rawValue << 8, at: 16)
+    store(metadata.modified.rawValue << 8, at: 9)
     store(UInt32(truncatingIfNeeded: value.count << 8 | headerByteCount), at: 6)
     store(UInt16(truncatingIfNeeded: key.count), at: 4)
     store(checksum, at: 0)
-    if headerByteCount > Self.shortHeaderByteCount { store(metadata.lease, at: 32) }
+    if headerByteCount > Self.shortHeaderByteCount { store(metadata.lease.rawValue, at: 32) }
     if headerByteCount == Self.wideHeaderByteCount {
-      store(metadata.modified, at: 40)
-      store(metadata.created, at: 48)
+      store(metadata.modified.rawValue, at: 40)
+      store(metadata.created.rawValue, at: 48)
       store(metadata.version, at: 56)
       store(metadata.position, at: 64)
     }
@@ -106,15 +108,19 @@ import RoostBase
   }
 
   /// The revision that wrote this version.
-  var modified: UInt64 { isWide ? field(40) : field(9) >> 8 }
+  var modified: Revision { Revision(isWide ? field(40) : field(9) >> 8) }
   /// The revision that created the key.
-  var created: UInt64 { isWide ? field(48) : field(16) >> 8 }
+  var created: Revision { Revision(isWide ? field(48) : field(16) >> 8) }
   /// The number of writes since the key was created, or 0 for a tombstone.
   var version: UInt64 { isWide ? field(56) : field(24) & 0xFF_FFFF }
   /// The position of this version's change in the change log.
   var position: UInt64 { isWide ? field(64) : field(24) >> 24 }
   /// The lease or session ID, or 0 if there is none.
-  var lease: UInt64 { headerByteCount == Self.shortHeaderByteCount ? 0 : field(32) }
+  var lease: LeaseNumber {
+    headerByteCount == Self.shortHeaderByteCount ? .zero : LeaseNumber(field(32))
+  }
+  /// The number that a record of an index stores in place of ``created``, such as a slot.
+  var payload: UInt64 { created.rawValue }
 
   var isTombstone: Bool { version == 0 }
   /// The CRC-32C of the key and value.
@@ -138,7 +144,8 @@ import RoostBase
   /// This version's contribution to the keyspace hash.
   var hash: UInt64 {
     let contents = UInt64(checksum) | UInt64(keyByteCount) << 32
-    return StateHash.mix(contents ^ StateHash.mix(modified ^ StateHash.mix(version ^ lease << 1)))
+    let versionHash = StateHash.mix(version ^ lease.rawValue << 1)
+    return StateHash.mix(contents ^ StateHash.mix(modified.rawValue ^ versionHash))
   }
 
   var key: [UInt8] { withKey { $0.copied() } }
@@ -183,7 +190,8 @@ import RoostBase
     let keyEnd = 2 + keyByteCount
     let valueCount = withValue ? valueByteCount : 0
     let counters = (
-      created.littleEndian, modified.littleEndian, version.littleEndian, lease.littleEndian
+      created.rawValue.littleEndian, modified.rawValue.littleEndian, version.littleEndian,
+      lease.rawValue.littleEndian
     )
     output.append(addingCapacity: byteCount) { output in
       // SAFETY: The buffer has `byteCount` bytes, which these fields fill exactly.
@@ -206,7 +214,7 @@ import RoostBase
     withKey { output.append(contentsOf: $0) }
     output.append(littleEndian: UInt32(MemoryLayout<UInt32>.size))
     output.append(littleEndian: UInt32(valueByteCount))
-    output.append(littleEndian: (created, modified, version, lease))
+    output.append(littleEndian: (created.rawValue, modified.rawValue, version, lease.rawValue))
   }
 
   /// Returns the number of bytes that ``encode(into:withValue:)`` appends.
@@ -239,5 +247,12 @@ enum StateHash {
     mixed = (mixed ^ mixed >> 30) &* 0xBF58_476D_1CE4_E5B9
     mixed = (mixed ^ mixed >> 27) &* 0x94D0_49BB_1331_11EB
     return mixed ^ mixed >> 31
+  }
+}
+
+extension KeyRecord.Metadata {
+  /// Creates the metadata for a record of an index, which has no revisions and no lease.
+  init(payload: UInt64 = 0) {
+    self.init(modified: .zero, created: Revision(payload), version: 1, lease: .zero, position: 0)
   }
 }

@@ -1,5 +1,6 @@
 import RoostCChecksum
 import RoostBase
+import RoostWire
 import Synchronization
 
 /// A slab allocator for the records of one ``RecordTree``.
@@ -220,13 +221,19 @@ import Synchronization
   }
 
   /// Allocates a tombstone that marks the record's key as deleted at `revision`.
-  func makeTombstone(for record: KeyRecord, revision: UInt64, position: UInt64) -> KeyRecord {
+  func makeTombstone(for record: KeyRecord, revision: Revision, position: UInt64) -> KeyRecord {
     let emptyValue: [UInt8] = []
     return record.withKey { key in
       make(
         key,
         emptyValue.span,
-        KeyRecord.Metadata(modified: revision, created: 0, version: 0, lease: 0, position: position)
+        KeyRecord.Metadata(
+          modified: revision,
+          created: .zero,
+          version: 0,
+          lease: .zero,
+          position: position
+        )
       )
     }
   }

@@ -100,7 +100,7 @@ extension ReplicatedState {
         state.locks.entrySlots(requestSlot).allSatisfy { entrySlot in
           guard let entry = state.locks.entries[entrySlot] else { return false }
           return state.locks.records.withElement(entry.lock) {
-            LockTable.admits($0, entry.mode, at: state.time.rawValue)
+            LockTable.admits($0, entry.mode, at: state.time)
           }
         }
       }
@@ -122,8 +122,8 @@ extension ReplicatedState {
     return min(byteCount, changeCount * MVCCStore.changeByteCount / 4 * 5)
   }
 
-  func applyInjectedBug(toTokenExpiry time: UInt64) -> UInt64 {
-    injectedBug == .tokenExpiryNotScheduled ? .max : time
+  func applyInjectedBug(toTokenExpiry time: ClusterTime) -> ClusterTime {
+    injectedBug == .tokenExpiryNotScheduled ? .never : time
   }
 
   func applyInjectedBug(toIDSeed seed: UInt64) -> UInt64 {
@@ -147,10 +147,10 @@ extension ReplicatedState {
       next = locks.requests.firstUsed(from: slot + 1)
       let requestSlot = UInt32(slot)
       guard let request = locks.requests[requestSlot], request.isWaiting,
-        liveSession(SessionID(request.session)) != nil, shouldGrant(self, requestSlot)
+        liveSession(request.session) != nil, shouldGrant(self, requestSlot)
       else { continue }
-      let token = locks.grant(requestSlot, wasWaiting: true, at: time.rawValue)
-      resolve(requestSlot, .lock(.granted(token: token)), into: &output)
+      let token = locks.grant(requestSlot, wasWaiting: true, at: time)
+      resolve(requestSlot, .lock(.granted(token: token.rawValue)), into: &output)
     }
   }
 
@@ -162,7 +162,7 @@ extension ReplicatedState {
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    let deadline = caller.slot.map { sessions.withElement($0) { $0.deadline } } ?? 0
+    let deadline = caller.slot.map { sessions.withElement($0) { $0.deadline } } ?? .zero
     let replyStart = output.replyBytes.count
     if injectedBug == .abandonedGrantKept, cancelsDiscardedGrant(command, by: caller) {
       throw Failure(.lockNotHeld)
@@ -201,19 +201,21 @@ extension ReplicatedState {
   /// Returns whether a command cancels an immediate grant whose reply is no longer stored.
   private func cancelsDiscardedGrant(_ command: Command, by caller: Caller) -> Bool {
     guard case .cancelAcquire(let sequence) = command, let slot = caller.slot,
-      let request = locks.findRequest(sequence: sequence.rawValue, session: caller.session.rawValue)
+      let request = locks.findRequest(sequence: sequence.rawValue, session: caller.session)
     else { return false }
-    return locks.requests[request]?.deadline == 0
+    return locks.requests[request]?.deadline == .zero
       && !sessions.withElement(slot) { $0.replies.contains(sequence.rawValue) }
   }
 
   private func applyInjectedBug(to caller: Caller, of command: Command) -> Caller {
     guard injectedBug == .nonOwnerReleasesLock, case .release(let release) = command,
-      let request = locks.findRequest(withToken: release.token).flatMap({ locks.requests[$0] })
+      let request = locks.findRequest(withToken: LockToken(release.token)).flatMap({
+        locks.requests[$0]
+      })
     else { return caller }
     return Caller(
       slot: request.sessionSlot,
-      session: SessionID(request.session),
+      session: request.session,
       sequence: caller.sequence
     )
   }
@@ -225,8 +227,8 @@ extension ReplicatedState {
       guard let slot = liveSession(outcome.session) else { break }
       _ = updateReplies(of: slot) { $0.replies.remove(outcome.sequence.rawValue) }
     case (.tokenReused, .acquire(let acquire))
-    where locks.lastToken > 1 && locks.isFree(acquire.targets, at: time.rawValue):
-      locks.lastToken -= 1
+    where locks.lastToken > LockToken(1) && locks.isFree(acquire.targets, at: time):
+      locks.lastToken = LockToken(locks.lastToken.rawValue - 1)
     case (.lockDelayIgnored, .acquire(let acquire)):
       return .acquire(
         Acquire(acquire.targets, owner: acquire.owner, parent: acquire.parent, wait: acquire.wait)
@@ -268,7 +270,9 @@ extension ReplicatedState {
     switch (injectedBug, options.lifetime) {
     case (.conditionIgnored, _): options.condition = nil
     case (.staleTokenAccepted, _):
-      if let token = options.fence?.token, token <= locks.lastToken { options.fence = nil }
+      if let token = options.fence?.token, LockToken(token) <= locks.lastToken {
+        options.fence = nil
+      }
     case (.sessionKeysNotDeleted, .lease(let id)) where liveSession(SessionID(id)) != nil:
       options.lifetime = .unbounded
     default: break
@@ -291,13 +295,14 @@ extension ReplicatedState {
     }
   }
 
-  private mutating func applyInjectedRenewalBug(_ slot: UInt32, from deadline: UInt64) {
-    let now = time.rawValue
+  private mutating func applyInjectedRenewalBug(_ slot: UInt32, from deadline: ClusterTime) {
+    let now = time
     _ = sessions.update(slot) { [injectedBug] session in
       switch injectedBug {
       case .keepAliveIgnored: session.deadline = deadline
-      case .sessionExpiresEarly: session.deadline = max(deadline, now + session.ttl / 10 * 3)
-      case .sessionExpiresLate: session.deadline = now + session.ttl * 9
+      case .sessionExpiresEarly:
+        session.deadline = max(deadline, now.adding(nanoseconds: session.ttl / 10 * 3))
+      case .sessionExpiresLate: session.deadline = now.adding(nanoseconds: session.ttl * 9)
       default: break
       }
     }
@@ -368,7 +373,7 @@ extension ReplicatedState {
   }
 
   @inline(__always)
-  func applyInjectedBug(toTokenExpiry time: UInt64) -> UInt64 { time }
+  func applyInjectedBug(toTokenExpiry time: ClusterTime) -> ClusterTime { time }
 
   @inline(__always)
   func applyInjectedBug(toIDSeed seed: UInt64) -> UInt64 { seed }

@@ -1,15 +1,16 @@
 import RoostBase
+import RoostWire
 
 /// A change to one key, retained for historical reads and watches.
 struct KeyChange: Sendable {
-  /// The cluster time of the change, in nanoseconds.
-  let time: UInt64
+  /// The cluster time of the change.
+  let time: ClusterTime
   /// The new version of the key, or a tombstone for a deletion.
   fileprivate(set) var record: KeyRecord { didSet { isRemoval = record.isTombstone } }
   /// The previous version or tombstone, or `nil` if the key had neither.
   fileprivate(set) var previous: KeyRecord?
   /// The record's revision, duplicated here to avoid a cache miss.
-  let revision: UInt64
+  let revision: Revision
   /// The key and value size of ``previous``, cached so that compaction doesn't have to load it.
   let previousByteCount: UInt32
   /// The header size of ``previous``, cached for the same reason.
@@ -28,7 +29,7 @@ struct KeyChange: Sendable {
   fileprivate(set) var jump: UInt32 = 0
 
   @inline(__always)
-  init(time: UInt64, record: KeyRecord, previous: KeyRecord?) {
+  init(time: ClusterTime, record: KeyRecord, previous: KeyRecord?) {
     self.time = time
     self.record = record
     self.previous = previous
@@ -106,7 +107,7 @@ struct ChangeLog: Sendable {
   }
 
   /// Returns the revision and cluster time of a change.
-  func revisionAndTime(of position: UInt64) -> (revision: UInt64, time: UInt64) {
+  func revisionAndTime(of position: UInt64) -> (revision: Revision, time: ClusterTime) {
     // SAFETY: The pointer is valid for the duration of the closure.
     unsafe withPointer(at: position) { unsafe ($0.pointee.revision, $0.pointee.time) }
   }
@@ -118,10 +119,10 @@ struct ChangeLog: Sendable {
   }
 
   /// Returns the key's lease IDs before and after a change, using 0 for no lease.
-  func leases(around position: UInt64) -> (before: UInt64, after: UInt64) {
+  func leases(around position: UInt64) -> (before: LeaseNumber, after: LeaseNumber) {
     // SAFETY: The pointer is valid for the duration of the closure.
     unsafe withPointer(at: position) {
-      unsafe ($0.pointee.previous?.lease ?? 0, $0.pointee.record.lease)
+      unsafe ($0.pointee.previous?.lease ?? .zero, $0.pointee.record.lease)
     }
   }
 
@@ -324,7 +325,8 @@ extension ChangeLog {
   /// The number of steps differs between replicas, because loading a snapshot builds different skip
   /// pointers.
   @inline(__always)
-  func version(of newest: KeyRecord, at revision: UInt64, _ work: inout WorkBudget) -> KeyRecord? {
+  func version(of newest: KeyRecord, at revision: Revision, _ work: inout WorkBudget) -> KeyRecord?
+  {
     var record = newest
     while record.modified > revision {
       guard record.position >= firstPosition else { return nil }

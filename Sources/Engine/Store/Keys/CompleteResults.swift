@@ -14,7 +14,7 @@ struct CompleteResults: Sendable {
   /// The size up to which the reply may include entries.
   var inlineByteLimit: Int
   /// The oldest revision that a deferred result needs, or `nil` if there is no such result.
-  fileprivate(set) var oldestRevision: UInt64?
+  fileprivate(set) var oldestRevision: Revision?
   /// The number of changes that the transaction had made when it last deferred a read of its own
   /// current state.
   ///
@@ -93,7 +93,7 @@ extension ReplicatedState {
     output.removeSubrange(start...)
     // Don't read more pages only to discard them.
     context.results?.inlineByteLimit = 0
-    let revision = Revision(view.revision)
+    let revision = view.revision
     let point = view.isLatest ? nil : ReadPoint(revision: revision, changeCount: view.changeCount)
     beginDeferredReply(at: point, &context, &output)
     Reply.page(Page(revision: revision, count: 0, next: nil, entries: [])).encode(into: &output)
@@ -157,7 +157,7 @@ extension ReplicatedState {
       firstSuperseded = results.supersededCount
     }
     let target = point ?? ReadPoint(revision: revision, changeCount: results.changeCount)
-    results.oldestRevision = min(results.oldestRevision ?? .max, target.revision.rawValue)
+    results.oldestRevision = min(results.oldestRevision ?? target.revision, target.revision)
     DeferredReply.begin(at: target, firstSuperseded: firstSuperseded, in: &output)
   }
 
@@ -176,9 +176,9 @@ extension ReplicatedState {
       let entry = KeyValue(
         key: key,
         value: record.isTombstone ? [] : record.value,
-        revisions: (Revision(record.created), Revision(record.modified)),
+        revisions: (record.created, record.modified),
         version: record.isTombstone ? 0 : record.version,
-        lease: record.lease
+        lease: record.lease.rawValue
       )
       SupersededVersion(changeIndex: index, entry: entry).encode(into: &results.supersededBytes)
       results.supersededCount += 1

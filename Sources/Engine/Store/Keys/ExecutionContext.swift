@@ -7,7 +7,7 @@ struct ExecutionContext: Sendable {
   /// The remaining limits on what the command may do.
   var allowance: Allowance
   /// The implicit leases created for keys with a TTL.
-  var createdLeases: [UInt64] = []
+  var createdLeases: [LeaseNumber] = []
   /// The fences whose grants are released if the command commits.
   var unlocks: [Fence] = []
   /// The transactions that have begun but not finished, innermost last.

@@ -15,17 +15,17 @@ import RoostWire
 /// so an explicit compaction can still free a full disk immediately.
 struct HistoryHolds: Sendable {
   /// The revision of a hold that only raises the size limit.
-  static let noRevision = UInt64.max
+  static let noRevision = Revision(.max)
   private static let second: UInt64 = 1_000_000_000
 
   private struct Hold: Sendable {
-    var revision: UInt64
+    var revision: Revision
     /// The size of the largest revision in the hold.
     var byteCount: UInt64
     /// The total size of its large revisions.
     var largeByteCount: UInt64
     /// The cluster time at which the hold ends, rounded up to a second so that holds can be merged.
-    let deadline: UInt64
+    let deadline: ClusterTime
   }
 
   /// The holds in order of their deadlines.
@@ -34,9 +34,9 @@ struct HistoryHolds: Sendable {
   init() {}
 
   var isEmpty: Bool { holds.isEmpty }
-  var nextDeadline: UInt64? { holds.first?.deadline }
+  var nextDeadline: ClusterTime? { holds.first?.deadline }
   /// The oldest revision that is held, or `nil` if there are no holds.
-  var oldestRevision: UInt64? { holds.lazy.map(\.revision).min() }
+  var oldestRevision: Revision? { holds.lazy.map(\.revision).min() }
   /// The number of bytes by which the history may exceed its limit.
   var extraByteCount: UInt64 { holds.reduce(0) { max($0, $1.byteCount) } }
   /// The total size of the large revisions that are held, up to twice the largest one.
@@ -48,9 +48,10 @@ struct HistoryHolds: Sendable {
   }
 
   /// Holds `revision` for a transaction that added `byteCount` bytes to the history.
-  mutating func add(revision: UInt64, byteCount: UInt64, isLarge: Bool, now: UInt64) {
+  mutating func add(revision: Revision, byteCount: UInt64, isLarge: Bool, now: ClusterTime) {
     let duration = (StateLimits.historyHoldSeconds + 1) * Self.second
-    let deadline = (now - now % Self.second).addingSaturating(duration)
+    let startOfSecond = ClusterTime(now.rawValue - now.rawValue % Self.second)
+    let deadline = startOfSecond.adding(nanoseconds: duration)
     var hold = Hold(
       revision: revision,
       byteCount: byteCount,
@@ -66,10 +67,10 @@ struct HistoryHolds: Sendable {
     holds.append(hold)
   }
 
-  mutating func removeExpired(now: UInt64) { holds.removeAll { $0.deadline <= now } }
+  mutating func removeExpired(now: ClusterTime) { holds.removeAll { $0.deadline <= now } }
 
   /// Ends the holds on revisions before `revision`.
-  mutating func release(before revision: UInt64) { holds.removeAll { $0.revision < revision } }
+  mutating func release(before revision: Revision) { holds.removeAll { $0.revision < revision } }
 }
 
 /// The snapshot format: a 1-byte count, and each hold's revision, sizes, and deadline (8 each).
@@ -81,10 +82,10 @@ extension HistoryHolds: WireCodable {
     for _ in 0..<count {
       holds.append(
         Hold(
-          revision: try input.read(),
+          revision: try Revision(decoding: &input),
           byteCount: try input.read(),
           largeByteCount: try input.read(),
-          deadline: try input.read()
+          deadline: try ClusterTime(decoding: &input)
         )
       )
     }
@@ -93,10 +94,10 @@ extension HistoryHolds: WireCodable {
   func encode(into output: inout [UInt8]) {
     output.append(UInt8(holds.count))
     for hold in holds {
-      output.append(littleEndian: hold.revision)
+      hold.revision.encode(into: &output)
       output.append(littleEndian: hold.byteCount)
       output.append(littleEndian: hold.largeByteCount)
-      output.append(littleEndian: hold.deadline)
+      hold.deadline.encode(into: &output)
     }
   }
 }

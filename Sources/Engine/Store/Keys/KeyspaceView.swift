@@ -3,7 +3,7 @@ import RoostWire
 
 /// The validated state that a range read sees: the latest, a revision, or a `ReadPoint`.
 struct KeyspaceView {
-  let revision: UInt64
+  let revision: Revision
   var isLatest = false
   var changeCount: UInt64 = 0
   /// The position of the first change that the view excludes, or `nil` if `changeCount` is 0.
@@ -22,7 +22,7 @@ extension MVCCStore {
     guard let hidden = view.firstHiddenChange else {
       return version(of: newest, at: view.revision, &work)
     }
-    guard let later = changes.version(of: newest, at: view.revision + 1, &work) else {
+    guard let later = changes.version(of: newest, at: view.revision.next, &work) else {
       return nil
     }
     let isVisible = later.modified <= view.revision || later.position < hidden

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostWire
 
 /// Restoring the store from a snapshot.
 extension MVCCStore {
@@ -33,7 +34,7 @@ extension MVCCStore {
     omitsValues: Bool,
     _ recordIndex: RestoredRecordIndex
   ) throws(WireError) {
-    let time = try input.read(UInt64.self)
+    let time = try ClusterTime(decoding: &input)
     let flags = try input.read(UInt8.self)
     guard flags < 8, flags & 6 != 4 else { throw .invalid("change flags") }
     let record: KeyRecord

@@ -11,13 +11,13 @@ struct MVCCStore: Sendable {
   var tree = RecordTree()
   var changes = ChangeLog()
   /// The current revision, incremented by each transaction that changes a key.
-  private(set) var revision = Revision.initial.rawValue
+  private(set) var revision = Revision.initial
   /// The oldest revision whose history is retained.
-  private(set) var oldestRevision: UInt64 = 0
+  private(set) var oldestRevision = Revision.zero
   /// The revision that clients have compacted to.
   ///
   /// Earlier revisions can't be read, even if their history hasn't been discarded yet.
-  private(set) var compactedRevision: UInt64 = 0
+  private(set) var compactedRevision = Revision.zero
   /// The history that compaction must leave for deferred results.
   var holds = HistoryHolds()
   /// The wrapping sum of the live records' hashes, which is independent of their order.
@@ -42,7 +42,7 @@ struct MVCCStore: Sendable {
   private(set) var totalAttachedCount = 0
 
   private var transactionStart: UInt64 = 0
-  private var time: UInt64 = 0
+  private var time = ClusterTime.zero
   /// The records that the current transaction created and then replaced or rolled back.
   ///
   /// They aren't freed until the transaction ends, because its reply may include them.
@@ -51,7 +51,7 @@ struct MVCCStore: Sendable {
   init() {}
 
   /// Begins a transaction at the given cluster time.
-  mutating func begin(at time: UInt64) {
+  mutating func begin(at time: ClusterTime) {
     self.time = time
     transactionStart = changes.nextPosition
   }
@@ -60,11 +60,11 @@ struct MVCCStore: Sendable {
   var hasChanges: Bool { changes.nextPosition != transactionStart }
 
   /// The revision that the current transaction will commit if it changes a key.
-  var pendingRevision: UInt64 { revision + 1 }
+  var pendingRevision: Revision { revision.next }
 
   /// Commits the current transaction, incrementing the revision if it changed any keys.
   mutating func commit() {
-    if hasChanges { revision += 1 }
+    if hasChanges { revision = revision.next }
     transactionStart = changes.nextPosition
     if !replacedRecords.isEmpty { freeReplaced() }
   }
@@ -103,16 +103,16 @@ struct MVCCStore: Sendable {
   /// Returns the revision of a key's last change, or an upper bound if that may be compacted.
   ///
   /// The result doesn't depend on whether compacted tombstones have been freed yet.
-  func lastChange(of key: borrowing Span<UInt8>) -> UInt64 {
+  func lastChange(of key: borrowing Span<UInt8>) -> Revision {
     guard let record = tree.find(key) else { return minReadableRevision }
     return record.isTombstone ? max(record.modified, minReadableRevision) : record.modified
   }
 
   struct PutResult {
-    let modified: UInt64
+    let modified: Revision
     let version: UInt64
     /// The ID of the key's lease before the write, or 0 if it had none.
-    let previousLease: UInt64
+    let previousLease: LeaseNumber
   }
 
   /// Sets the value of a key and returns its new revision and version.
@@ -120,7 +120,7 @@ struct MVCCStore: Sendable {
   mutating func put(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
-    lease: UInt64
+    lease: LeaseNumber
   ) -> PutResult {
     putFastPath(key, value, lease: lease) ?? putSlowPath(key, value, lease: lease)
   }
@@ -132,7 +132,7 @@ struct MVCCStore: Sendable {
   private mutating func putFastPath(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
-    lease: UInt64
+    lease: LeaseNumber
   ) -> PutResult? {
     let revision = pendingRevision
     guard let slot = unsafe tree.pointerToLiveRecord(key), case let old = unsafe slot.pointee,
@@ -170,7 +170,7 @@ struct MVCCStore: Sendable {
   mutating func putSlowPath(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
-    lease: UInt64,
+    lease: LeaseNumber,
     imported: StateImporter.Version? = nil
   ) -> PutResult {
     let revision = pendingRevision
@@ -189,7 +189,7 @@ struct MVCCStore: Sendable {
         value,
         KeyRecord.Metadata(
           modified: revision,
-          created: imported?.created.rawValue ?? liveRecord?.created ?? revision,
+          created: imported?.created ?? liveRecord?.created ?? revision,
           version: imported?.number ?? version,
           lease: lease,
           position: isRewrite ? (old?.position ?? nextPosition) : nextPosition
@@ -200,7 +200,7 @@ struct MVCCStore: Sendable {
     }
     guard let result else { preconditionFailure("update did not call its closure") }
     totalWrittenBytes &+= UInt64(result.byteCount)
-    let previousLease = previous?.lease ?? 0
+    let previousLease = previous?.lease ?? .zero
     didReplace(previous, with: result)
     return PutResult(modified: revision, version: result.version, previousLease: previousLease)
   }
@@ -270,51 +270,51 @@ struct MVCCStore: Sendable {
 
   /// Updates ``attachments`` when a key's lease or session changes.
   private mutating func reattach(from old: KeyRecord?, to new: KeyRecord?) {
-    let oldLease = old?.lease ?? 0
-    let newLease = new?.lease ?? 0
+    let oldLease = old?.lease ?? .zero
+    let newLease = new?.lease ?? .zero
     guard oldLease != newLease else { return }
-    if oldLease != 0, let old {
+    if oldLease != .zero, let old {
       let key = Self.attachmentKey(oldLease, old.key)
       attachments.remove(key.span)
     }
-    if newLease != 0, let new {
+    if newLease != .zero, let new {
       let key = Self.attachmentKey(newLease, new.key)
       let emptyValue: [UInt8] = []
-      let metadata = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
-      attachments.set(key.span, emptyValue.span, metadata)
+      attachments.set(key.span, emptyValue.span, KeyRecord.Metadata())
       totalAttachedCount &+= 1
     }
   }
 
   /// Returns the ``attachments`` index key for a key attached to `owner`.
-  static func attachmentKey(_ owner: UInt64, _ key: [UInt8] = []) -> [UInt8] {
+  static func attachmentKey(_ owner: LeaseNumber, _ key: [UInt8] = []) -> [UInt8] {
     var bytes: [UInt8] = []
     bytes.reserveCapacity(8 + key.count)
-    bytes.append(littleEndian: owner.byteSwapped)
+    bytes.append(littleEndian: owner.rawValue.byteSwapped)
     bytes.append(contentsOf: key)
     return bytes
   }
 
   /// Makes the revisions before `revision` unreadable.
-  mutating func compact(to revision: UInt64) { oldestRevision = max(oldestRevision, revision) }
+  mutating func compact(to revision: Revision) { oldestRevision = max(oldestRevision, revision) }
 
   /// Makes the revisions before `revision` unreadable, while still allowing a watch to start at
   /// `revision`.
   ///
   /// This matches the semantics of an etcd compaction request.
-  mutating func compactOnce(to revision: UInt64) {
+  mutating func compactOnce(to revision: Revision) {
     compactedRevision = revision
-    compact(to: revision - 1)
+    compact(to: revision.previous)
   }
 
   /// The lowest revision that may be read.
-  var minReadableRevision: UInt64 { max(oldestRevision, compactedRevision) }
+  var minReadableRevision: Revision { max(oldestRevision, compactedRevision) }
 
   /// The lowest revision that a watch can start from.
-  var minWatchableRevision: UInt64 { max(oldestRevision + 1, compactedRevision) }
+  var minWatchableRevision: Revision { max(oldestRevision.next, compactedRevision) }
 
   /// Returns the key's version at `revision`, or `nil` if the key didn't exist.
-  func version(of newest: KeyRecord, at revision: UInt64, _ work: inout WorkBudget) -> KeyRecord? {
+  func version(of newest: KeyRecord, at revision: Revision, _ work: inout WorkBudget) -> KeyRecord?
+  {
     let record = changes.version(of: newest, at: revision, &work)
     return record?.isTombstone == true ? nil : record
   }
@@ -347,8 +347,12 @@ struct MVCCStore: Sendable {
 
 extension MVCCStore {
   /// Creates an empty store to restore a snapshot into.
-  init(revision: UInt64, oldestRevision: UInt64, compactedRevision: UInt64 = 0, firstChange: UInt64)
-  {
+  init(
+    revision: Revision,
+    oldestRevision: Revision,
+    compactedRevision: Revision = .zero,
+    firstChange: UInt64
+  ) {
     self.init()
     self.revision = revision
     self.oldestRevision = oldestRevision
@@ -360,11 +364,11 @@ extension MVCCStore {
   /// Discards all history and continues at `revision`, leaving the live records in place.
   ///
   /// The next change gets at least `position`, which must exceed the position of every record.
-  mutating func restartHistory(at revision: UInt64, position: UInt64 = 0) {
+  mutating func restartHistory(at revision: Revision, position: UInt64 = 0) {
     while changes.count > 0 { _ = discardOldestChange() }
     self.revision = revision
     oldestRevision = revision
-    compactedRevision = 0
+    compactedRevision = .zero
     holds = HistoryHolds()
     changes = ChangeLog(startingAt: max(position, changes.nextPosition))
     transactionStart = changes.nextPosition
@@ -373,15 +377,15 @@ extension MVCCStore {
   /// Commits the current transaction as `revision`, even if it is empty, and compacts the others.
   ///
   /// As after a compaction in etcd, a watch can still start at that revision.
-  mutating func commitAsOnlyRevision(_ revision: UInt64) {
+  mutating func commitAsOnlyRevision(_ revision: Revision) {
     precondition(!hasChanges || revision == pendingRevision, "changes must have that revision")
     commit()
     self.revision = revision
-    if revision > Revision.initial.rawValue { compactOnce(to: revision) }
+    if revision > Revision.initial { compactOnce(to: revision) }
   }
 
   /// Discards all history and continues at a later revision, which has no changes.
-  mutating func skip(to revision: UInt64) {
+  mutating func skip(to revision: Revision) {
     restartHistory(at: self.revision)
     commitAsOnlyRevision(revision)
   }
@@ -394,7 +398,7 @@ extension MVCCStore {
       liveBytes &+= UInt64(record.byteCount)
       footprint &+= record.footprint
     }
-    if record.lease != 0 { reattach(from: nil, to: record) }
+    if record.lease != .zero { reattach(from: nil, to: record) }
   }
 
   /// Appends a restored change, marking its record as owned by the tree if `isInTree` is set.
@@ -428,7 +432,7 @@ extension MVCCStore {
   mutating func releaseHistory() {
     changes = ChangeLog(startingAt: changes.nextPosition)
     oldestRevision = revision
-    compactedRevision = 0
+    compactedRevision = .zero
     historyBytes = 0
     holds = HistoryHolds()
   }

@@ -20,7 +20,7 @@ struct Execution: Sendable {
     case operation(Operation)
     /// A transaction whose last step is a command for the application's state machine.
     indirect case machineTransaction(Operation, MachineCommand)
-    case revokeLease(id: UInt64)
+    case revokeLease(id: LeaseNumber)
   }
 
   var action: Action
@@ -82,7 +82,7 @@ extension ReplicatedState {
 
   /// Begins a revision and returns an execution that is ready for its first step.
   mutating func begin(_ operation: Operation, by caller: Caller) -> Execution {
-    keyspace.begin(at: time.rawValue)
+    keyspace.begin(at: time)
     var maxKeys = limits.transactionKeys
     if case .deleteRange(let delete) = operation, isUnbounded(delete) { maxKeys = .max / 16 }
     var context = ExecutionContext(caller: caller, maxKeys: maxKeys)
@@ -180,12 +180,12 @@ extension ReplicatedState {
     let byteCount = keyspace.historyBytes - min(keyspace.historyBytes, execution.historyBytes)
     let isLarge = byteCount >= limits.largeRevisionBytes
     guard revision != HistoryHolds.noRevision || isLarge else { return }
-    keyspace.holds.removeExpired(now: time.rawValue)
+    keyspace.holds.removeExpired(now: time)
     keyspace.holds.add(
       revision: revision,
       byteCount: byteCount,
       isLarge: isLarge,
-      now: time.rawValue
+      now: time
     )
   }
 

@@ -32,7 +32,7 @@ extension ReplicatedState {
   }
 
   /// The revision to report in replies, including the current command's uncommitted changes.
-  var visibleRevision: UInt64 {
+  var visibleRevision: Revision {
     keyspace.hasChanges ? keyspace.pendingRevision : keyspace.revision
   }
 
@@ -55,15 +55,16 @@ extension ReplicatedState {
     _ key: [UInt8],
     _ options: WriteOptions,
     _ context: inout ExecutionContext
-  ) throws(Failure) -> UInt64 {
+  ) throws(Failure) -> LeaseNumber {
     try checkFence(options.fence, of: key, &context)
     if let condition = options.condition { try check(condition, of: key) }
     switch options.lifetime {
-    case .unbounded: return 0
-    case .keepExisting: return keyspace.find(key.span)?.lease ?? 0
-    case .lease(let id):
+    case .unbounded: return .zero
+    case .keepExisting: return keyspace.find(key.span)?.lease ?? .zero
+    case .lease(let rawID):
+      let id = LeaseNumber(rawID)
       let isLive =
-        liveSession(SessionID(id)) != nil || (liveLease(id) != nil && !isImplicitLease(id))
+        liveSession(id.asSession) != nil || (liveLease(id) != nil && !isImplicitLease(id))
       guard isLive else { throw Failure(.leaseNotFound, detail: id) }
       return id
     case .milliseconds(let ttl):
@@ -99,11 +100,11 @@ extension ReplicatedState {
       case .absent: record == nil
       case .present: record != nil
       case .version(let version): record?.version ?? 0 == version
-      case .modified(let revision): record?.modified ?? 0 == revision.rawValue
+      case .modified(let revision): record?.modified ?? .zero == revision
       case .value(let value): record?.hasValue(value) ?? false
       }
     guard isSatisfied else {
-      throw Failure(.conditionFailed, detail: record?.modified ?? 0)
+      throw Failure(.conditionFailed, detail: record?.modified ?? .zero)
     }
   }
 
@@ -297,15 +298,15 @@ extension ReplicatedState {
     let relation = compare.relation
     switch compare.subject {
     case .created(let key, let operand):
-      return relation.evaluate(keyspace.find(key.span)?.created ?? 0, operand)
+      return relation.evaluate(keyspace.find(key.span)?.created ?? .zero, Revision(operand))
     case .modified(let key, let operand):
-      return relation.evaluate(keyspace.find(key.span)?.modified ?? 0, operand)
+      return relation.evaluate(keyspace.find(key.span)?.modified ?? .zero, Revision(operand))
     case .changed(let key, let operand):
-      return relation.evaluate(keyspace.lastChange(of: key.span), operand)
+      return relation.evaluate(keyspace.lastChange(of: key.span), Revision(operand))
     case .version(let key, let operand):
       return relation.evaluate(keyspace.find(key.span)?.version ?? 0, operand)
     case .lease(let key, let operand):
-      return relation.evaluate(keyspace.find(key.span)?.lease ?? 0, operand)
+      return relation.evaluate(keyspace.find(key.span)?.lease ?? .zero, LeaseNumber(operand))
     case .value(let key, let value):
       let record = keyspace.find(key.span)
       guard context.allowance.spend(comparing: record) else { throw Failure(.tooManyOperations) }
@@ -379,10 +380,10 @@ extension Compare.Relation {
     of record: KeyRecord?
   ) -> Bool {
     switch target {
-    case .created(let operand): evaluate(record?.created ?? 0, operand)
-    case .modified(let operand): evaluate(record?.modified ?? 0, operand)
+    case .created(let operand): evaluate(record?.created ?? .zero, Revision(operand))
+    case .modified(let operand): evaluate(record?.modified ?? .zero, Revision(operand))
     case .version(let operand): evaluate(record?.version ?? 0, operand)
-    case .lease(let operand): evaluate(record?.lease ?? 0, operand)
+    case .lease(let operand): evaluate(record?.lease ?? .zero, LeaseNumber(operand))
     case .value(let value):
       if let record { evaluate(record.compareValue(to: value), 0) } else { false }
     }
@@ -413,7 +414,7 @@ extension MVCCStore.PutResult {
     // Every put takes this path, so write the status (0), reply kind (1), and flags as one word.
     let flags: UInt32 = (previous == nil ? 0 : 1) | (number == nil ? 0 : 2)
     output.append(littleEndian: 0x0001_0000 | flags << 24)
-    output.append(littleEndian: modified)
+    output.append(littleEndian: modified.rawValue)
     output.append(littleEndian: version)
     if let number { output.append(littleEndian: number) }
     previous?.encode(into: &output)

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostWire
 
 /// The leases, keyed by generated or client-assigned ID.
 struct LeaseTable: Sendable {
@@ -12,23 +13,25 @@ struct LeaseTable: Sendable {
   var hasCapacity: Bool { slots.hasCapacity }
 
   /// Returns whether `id` is the client-assigned ID of an existing lease.
-  func isCustomID(_ id: UInt64) -> Bool {
+  func isCustomID(_ id: LeaseNumber) -> Bool {
     slot(ofCustomID: id) != nil
   }
 
-  private func slot(ofCustomID id: UInt64) -> UInt32? {
+  private func slot(ofCustomID id: LeaseNumber) -> UInt32? {
     guard customIDs.count > 0 else { return nil }
     // A renewal looks up thousands of IDs, so avoid allocating the key.
-    let key = InlineArray<8, UInt8> { UInt8(truncatingIfNeeded: id >> (56 - 8 * $0)) }
-    return customIDs.find(key.span).map { UInt32($0.created) }
+    let key = InlineArray<8, UInt8> { UInt8(truncatingIfNeeded: id.rawValue >> (56 - 8 * $0)) }
+    return customIDs.find(key.span).map { UInt32($0.payload) }
   }
 
   /// Returns the slot for `id`, or `nil` if the lease doesn't exist.
-  func slot(of id: UInt64) -> UInt32? { slot(ofGeneratedID: id) ?? slot(ofCustomID: id) }
+  func slot(of id: LeaseNumber) -> UInt32? { slot(ofGeneratedID: id) ?? slot(ofCustomID: id) }
 
   /// Returns the slot of a lease whose ID was generated in this epoch or before a restore.
-  private func slot(ofGeneratedID id: UInt64) -> UInt32? {
-    guard let slot = slots.slot(of: id) ?? slots.slot(ofEarlierID: id) else { return nil }
+  private func slot(ofGeneratedID id: LeaseNumber) -> UInt32? {
+    guard let slot = slots.slot(of: id.rawValue) ?? slots.slot(ofEarlierID: id.rawValue) else {
+      return nil
+    }
     // A lease with a client-assigned ID must not be reachable through its slot's generated ID.
     return slots.withElement(slot) { $0.id == id } ? slot : nil
   }
@@ -41,8 +44,8 @@ struct LeaseTable: Sendable {
 
   /// Returns the first occupied slot after the lease `id`, starting from the beginning if `id`
   /// is 0.
-  func firstUsed(after id: UInt64) -> Int? {
-    let start = slot(of: id).map { Int($0) + 1 } ?? (id == 0 ? 0 : Int(id >> 1 & 0xFF_FFFF) + 1)
+  func firstUsed(after id: LeaseNumber) -> Int? {
+    let start = slot(of: id).map { Int($0) + 1 } ?? slots.slot(after: id.rawValue)
     return slots.firstUsed(from: start)
   }
 
@@ -60,20 +63,21 @@ struct LeaseTable: Sendable {
   ///
   /// `seed` makes a generated ID differ from those of other clusters.
   mutating func insert(
-    customID: UInt64?,
+    customID: LeaseNumber?,
     seed: UInt64,
-    _ makeLease: (UInt64) -> LeaseRecord
+    _ makeLease: (LeaseNumber) -> LeaseRecord
   ) -> UInt32 {
     if let customID {
       let slot = slots.insert { _ in makeLease(customID) }
       customIDs.setSlot(slot, forKey: customID.bigEndianBytes)
       return slot
     }
-    guard customIDs.count > 0 else { return slots.insert(seed: seed, makeLease) }
+    func makeElement(_ id: UInt64) -> LeaseRecord { makeLease(LeaseNumber(id)) }
+    guard customIDs.count > 0 else { return slots.insert(seed: seed, makeElement) }
     return slots.insert(
       avoiding: { [customIDs] in customIDs.slot(forKey: $0.bigEndianBytes) != nil },
       seed: seed,
-      makeLease
+      makeElement
     )
   }
 

@@ -4,27 +4,27 @@ import RoostWire
 /// Granting, renewing, revoking, and expiring leases.
 extension ReplicatedState {
   /// Returns the lease's slot, or `nil` if the lease is unknown, expired, or revoked.
-  func liveLease(_ id: UInt64) -> UInt32? {
+  func liveLease(_ id: LeaseNumber) -> UInt32? {
     guard let slot = leases.slot(of: id) else { return nil }
-    return leases.withElement(slot) { $0.isTerminating || $0.deadline <= time.rawValue }
+    return leases.withElement(slot) { $0.isTerminating || $0.deadline <= time }
       ? nil : slot
   }
 
   /// Creates a lease that is charged to `user` and returns its ID.
   private mutating func makeLease(
     ttl: TimeToLive,
-    customID: UInt64? = nil,
+    customID: LeaseNumber? = nil,
     owner: SessionID,
-    user: UInt64,
+    user: UserID,
     isImplicit: Bool
-  ) throws(Failure) -> UInt64 {
+  ) throws(Failure) -> LeaseNumber {
     guard leases.hasCapacity else { throw Resource.leases.failure(.table, limit: leases.count) }
-    let deadline = try ttl.deadline(after: time.rawValue)
+    let deadline = try ttl.deadline(after: time)
     let slot = leases.insert(customID: customID, seed: idSeed) { id in
       LeaseRecord(
         id: id,
         ttl: ttl.nanoseconds,
-        owner: owner.rawValue,
+        owner: owner,
         isImplicit: isImplicit,
         user: user,
         deadline: deadline
@@ -33,7 +33,7 @@ extension ReplicatedState {
     quotas.charge(1, of: .leases, to: user)
     let generatedID = leases.slots.id(ofSlot: slot)
     schedule(Timer(time: deadline, kind: .leaseExpiry, id: generatedID))
-    return customID ?? generatedID
+    return customID ?? LeaseNumber(generatedID)
   }
 
   private mutating func removeLease(_ slot: UInt32) {
@@ -45,7 +45,7 @@ extension ReplicatedState {
     ttl: TimeToLive,
     for key: [UInt8],
     by caller: Caller
-  ) throws(Failure) -> UInt64 {
+  ) throws(Failure) -> LeaseNumber {
     let user = userID(of: caller.credential)
     if let failure = shortage(of: .leases, for: caller.principal, user: user) {
       // Replacing a key's TTL frees the old lease, so this kind of renewal needs no capacity.
@@ -57,7 +57,7 @@ extension ReplicatedState {
 
   mutating func grantLease(
     ttl: UInt64,
-    customID: UInt64? = nil,
+    customID: LeaseNumber? = nil,
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
@@ -74,27 +74,28 @@ extension ReplicatedState {
       user: user,
       isImplicit: false
     )
-    output.reply(.leaseGranted(id: id, ttl: ttl))
+    output.reply(.leaseGranted(id: id.rawValue, ttl: ttl))
   }
 
   /// Returns whether a client may choose `id` for a new lease.
   ///
   /// The former owner of a generated ID may not know that it has expired. If another user could
   /// take the ID, that user would receive the former owner's renewals and keys.
-  private func canAssign(_ id: UInt64, by principal: Principal) -> Bool {
-    guard leases.slot(of: id) == nil, sessions.slot(of: id) == nil else { return false }
-    return isAdmin(principal) || !(leases.slots.mayHaveIssued(id) || sessions.mayHaveIssued(id))
+  private func canAssign(_ id: LeaseNumber, by principal: Principal) -> Bool {
+    guard leases.slot(of: id) == nil, sessions.slot(of: id.asSession) == nil else { return false }
+    return isAdmin(principal)
+      || !(leases.slots.mayHaveIssued(id.rawValue) || sessions.mayHaveIssued(id.rawValue))
   }
 
   /// Renews the leases that the caller owns, and throws if all of them belong to other users.
   mutating func renewLeases(
-    _ ids: [UInt64],
+    _ ids: some Collection<LeaseNumber>,
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
     var results: [Bool] = []
     results.reserveCapacity(ids.count)
-    let now = time.rawValue
+    let now = time
     let requiredUser = isAdmin(caller.principal) ? nil : userID(of: caller.credential)
     var foreignCount = 0
     for id in ids {
@@ -108,7 +109,7 @@ extension ReplicatedState {
       // Nobody inherits a removed user's leases, not even an admin.
       let isRenewed = !isForeign && !isImplicit && !quotas.isRemoved(user)
       if isRenewed {
-        leases.update(slot) { $0.deadline = max($0.deadline, now.addingSaturating($0.ttl)) }
+        leases.update(slot) { $0.deadline = max($0.deadline, now.adding(nanoseconds: $0.ttl)) }
       }
       results.append(isRenewed)
     }
@@ -124,14 +125,14 @@ extension ReplicatedState {
 
   /// Removes a lease and deletes all of its keys in one revision.
   mutating func revokeLease(
-    _ id: UInt64,
+    _ id: LeaseNumber,
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
     guard let slot = liveLease(id), leases[slot]?.isImplicit == false else {
       throw Failure(.leaseNotFound, detail: id)
     }
-    keyspace.begin(at: time.rawValue)
+    keyspace.begin(at: time)
     let context = ExecutionContext(caller: caller, maxKeys: 0)
     var execution = makeExecution(of: .revokeLease(id: id), in: context)
     guard keyCount(of: id) < keysPerStep else {
@@ -144,7 +145,7 @@ extension ReplicatedState {
 
   /// Deletes a batch of a lease's keys, and removes the lease once it has none.
   mutating func continueRevoking(
-    _ id: UInt64,
+    _ id: LeaseNumber,
     _ execution: inout Execution,
     into output: inout [UInt8]
   ) {
@@ -155,11 +156,11 @@ extension ReplicatedState {
     if let slot = leases.slot(of: id) { removeLease(slot) }
     let revision = keyspace.hasChanges ? keyspace.pendingRevision : keyspace.revision
     let count = UInt64(keyspace.transactionChanges.count)
-    Reply.deleted(DeleteReply(revision: Revision(revision), count: count)).encode(into: &output)
+    Reply.deleted(DeleteReply(revision: revision, count: count)).encode(into: &output)
     execution.phase = .committing(position: execution.firstChange)
   }
 
-  private func attachedKeys(of owner: UInt64, limit: Int) -> [[UInt8]] {
+  private func attachedKeys(of owner: LeaseNumber, limit: Int) -> [[UInt8]] {
     let start = MVCCStore.attachmentKey(owner)
     var keys: [[UInt8]] = []
     keyspace.attachments.visit(from: start.span, to: KeyRange(prefix: start).end) { record in
@@ -172,10 +173,10 @@ extension ReplicatedState {
   /// Deletes the keys attached to a lease or session and returns whether all of them were deleted.
   ///
   /// Each key costs one step of `stepsLeft`, and deletion stops when that budget runs out.
-  mutating func removeKeys(of owner: UInt64) -> Bool {
+  mutating func removeKeys(of owner: LeaseNumber) -> Bool {
     let limit = max(stepsLeft, 1)
     let keys = attachedKeys(of: owner, limit: limit + 1)
-    keyspace.begin(at: time.rawValue)
+    keyspace.begin(at: time)
     for key in keys.prefix(limit) { keyspace.remove(key.span) }
     commit()
     stepsLeft -= min(keys.count, limit)
@@ -194,7 +195,7 @@ extension ReplicatedState {
   mutating func removeOrphanedLeases(of changes: Range<UInt64>) {
     for position in changes {
       let (oldLease, newLease) = keyspace.changes.leases(around: position)
-      guard oldLease != 0, oldLease != newLease, let slot = leases.slot(of: oldLease) else {
+      guard oldLease != .zero, oldLease != newLease, let slot = leases.slot(of: oldLease) else {
         continue
       }
       if leases.withElement(slot, { $0.isImplicit }) || isAbandoned(slot) { removeLease(slot) }
@@ -202,7 +203,7 @@ extension ReplicatedState {
   }
 
   /// Returns whether the lease was created by a write with a TTL.
-  func isImplicitLease(_ id: UInt64) -> Bool {
+  func isImplicitLease(_ id: LeaseNumber) -> Bool {
     guard let slot = leases.slot(of: id) else { return false }
     return leases.withElement(slot) { $0.isImplicit }
   }
@@ -217,7 +218,7 @@ extension ReplicatedState {
   /// Starts a pass over the leases if removed users have left any behind.
   mutating func scheduleLeaseSweep() {
     guard quotas.total[.leases] < leases.count else { return }
-    timers.insert(Timer(time: time.rawValue, kind: .leaseSweep, id: 0))
+    timers.insert(Timer(time: time, kind: .leaseSweep, id: 0))
   }
 
   /// Removes abandoned leases from `start` on, scheduling a timer to continue if the step budget
@@ -230,7 +231,7 @@ extension ReplicatedState {
     defer { stepsLeft = max(unitsLeft, 0) / 16 }
     while let slot = leases.slots.firstUsed(from: next).map({ UInt32($0) }) {
       guard unitsLeft > 0 else {
-        return timers.insert(Timer(time: time.rawValue, kind: .leaseSweep, id: UInt64(slot)))
+        return timers.insert(Timer(time: time, kind: .leaseSweep, id: UInt64(slot)))
       }
       unitsLeft -= leases.withElement(slot) { quotas.isRemoved($0.user) } ? 16 : 1
       if isAbandoned(slot) { removeLease(slot) }
@@ -239,7 +240,7 @@ extension ReplicatedState {
   }
 
   /// Removes any of the given newly created leases that have no attached keys.
-  mutating func removeUnusedLeases(_ ids: [UInt64]) {
+  mutating func removeUnusedLeases(_ ids: [LeaseNumber]) {
     for id in ids {
       guard keyCount(of: id) == 0, let slot = leases.slot(of: id) else { continue }
       removeLease(slot)
@@ -268,7 +269,7 @@ extension ReplicatedState {
   mutating func removeKeysAndLease(_ slot: UInt32) {
     let generatedID = leases.slots.id(ofSlot: slot)
     guard removeKeys(of: leases.withElement(slot) { $0.id }) else {
-      return timers.insert(Timer(time: time.rawValue, kind: .leaseReap, id: generatedID))
+      return timers.insert(Timer(time: time, kind: .leaseReap, id: generatedID))
     }
     removeLease(slot)
   }

@@ -1,3 +1,4 @@
+import RoostBase
 import RoostWire
 
 /// Deadlock detection.
@@ -20,15 +21,15 @@ extension LockTable {
   /// An edge in a wait-for cycle, consisting of a lock and the session that holds it.
   struct WaitEdge: Equatable {
     let lock: [UInt8]
-    let holder: UInt64
+    let holder: SessionID
   }
 
   /// The origin of a request that hasn't been added to the table yet.
   struct Requester {
-    let session: UInt64
+    let session: SessionID
     let owner: UInt64
     /// The token of the enclosing grant, or 0 if there is none.
-    let parent: UInt64
+    let parent: LockToken
   }
 
   /// Returns `false` if the request can't deadlock, because none of the grants that it is nested in
@@ -59,10 +60,10 @@ extension LockTable {
     var remainingVisits = Self.maxDeadlockVisits
     var ancestors: Set<UInt32> = []
     var token = requester.parent
-    while token != 0, remainingVisits > 0, let slot = findRequest(withToken: token) {
+    while token != .zero, remainingVisits > 0, let slot = findRequest(withToken: token) {
       remainingVisits -= 1
       ancestors.insert(slot)
-      token = requests[slot]?.parent ?? 0
+      token = requests[slot]?.parent ?? .zero
     }
     for target in targets {
       guard let slot = lock(named: target.name), let record = records[slot] else { continue }
@@ -99,7 +100,7 @@ extension LockTable {
     return graph.findCycle()?.map { step in
       WaitEdge(
         lock: records[step.lock]?.name ?? [],
-        holder: requests[step.requestSlot]?.session ?? 0
+        holder: requests[step.requestSlot]?.session ?? .zero
       )
     }
   }

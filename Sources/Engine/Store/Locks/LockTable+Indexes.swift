@@ -7,16 +7,16 @@ import RoostWire
 extension LockTable {
   // MARK: Requests by sequence number
 
-  private static func requestKey(_ session: UInt64, _ sequence: UInt64) -> [UInt8] {
+  private static func requestKey(_ session: SessionID, _ sequence: UInt64) -> [UInt8] {
     var key: [UInt8] = []
     key.reserveCapacity(16)
-    key.append(littleEndian: session.byteSwapped)
+    key.append(littleEndian: session.rawValue.byteSwapped)
     key.append(littleEndian: sequence.byteSwapped)
     return key
   }
 
   /// Returns the slot of a session's lock request, or `nil` if it neither waits nor holds a lock.
-  func findRequest(sequence: UInt64, session: UInt64) -> UInt32? {
+  func findRequest(sequence: UInt64, session: SessionID) -> UInt32? {
     requestIndex.slot(forKey: Self.requestKey(session, sequence))
   }
 
@@ -33,7 +33,7 @@ extension LockTable {
   private static func ownerKey(_ request: LockRequest, _ slot: UInt32) -> [UInt8] {
     var key: [UInt8] = []
     key.reserveCapacity(20)
-    key.append(littleEndian: request.session.byteSwapped)
+    key.append(littleEndian: request.session.rawValue.byteSwapped)
     key.append(littleEndian: request.owner.byteSwapped)
     key.append(littleEndian: slot.byteSwapped)
     return key
@@ -63,7 +63,7 @@ extension LockTable {
     let prefix = requester.session.bigEndianBytes + requester.owner.bigEndianBytes
     var slots: [UInt32] = []
     holderIndex.visit(from: prefix.span, to: KeyRange(prefix: prefix).end) { record in
-      slots.append(UInt32(record.created))
+      slots.append(UInt32(record.payload))
       return slots.count < limit
     }
     return slots
@@ -76,11 +76,11 @@ extension LockTable {
   }
 
   mutating func indexChild(_ request: LockRequest, in slot: UInt32) {
-    if request.parent != 0 { childIndex.setSlot(slot, forKey: Self.childKey(request, slot)) }
+    if request.parent != .zero { childIndex.setSlot(slot, forKey: Self.childKey(request, slot)) }
   }
 
   mutating func unindexChild(_ request: LockRequest, in slot: UInt32) {
-    if request.parent != 0 { childIndex.remove(Self.childKey(request, slot).span) }
+    if request.parent != .zero { childIndex.remove(Self.childKey(request, slot).span) }
   }
 
   /// Calls `body` with the slot of each request nested in a grant, until it returns `false`.
@@ -91,7 +91,7 @@ extension LockTable {
     func visit(_ index: RecordTree, _ prefix: [UInt8]) {
       guard continues, index.count > 0 else { return }
       index.visit(from: prefix.span, to: KeyRange(prefix: prefix).end) { record in
-        continues = body(UInt32(record.created))
+        continues = body(UInt32(record.payload))
         return continues
       }
     }
@@ -102,7 +102,7 @@ extension LockTable {
   // MARK: Revoked grants
 
   /// Returns the fencing token of the lock's newest unrevoked grant, or `nil` if there is none.
-  func newestGrant(of lock: UInt32) -> UInt64? {
+  func newestGrant(of lock: UInt32) -> LockToken? {
     guard let lock = records[lock], let entry = entries[lock.holders.last, orNone: Self.none],
       let token = requests[entry.requestSlot]?.token, token > lock.revokedThrough
     else { return nil }
@@ -110,7 +110,7 @@ extension LockTable {
   }
 
   /// Returns `false` if the lock's grants up to `token` are known to have ended.
-  func mayHaveGrant(of lock: UInt32, through token: UInt64) -> Bool {
+  func mayHaveGrant(of lock: UInt32, through token: LockToken) -> Bool {
     guard let lock = records[lock], let entry = entries[lock.holders.first, orNone: Self.none],
       let oldestToken = requests[entry.requestSlot]?.token
     else { return false }

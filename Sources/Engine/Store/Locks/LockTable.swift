@@ -16,16 +16,16 @@ struct LockRecord: SlotElement {
   /// The number of waiters that are also waiting for other locks.
   var multiLockWaiters = 0
   /// The earliest time the lock can be granted again, set when a holder loses its grant.
-  var delayDeadline: UInt64 = 0
+  var delayDeadline = ClusterTime.zero
   /// The ID of the former holder's user, whose lock quota is charged for this record until the lock
   /// delay's timer fires, or `nil` if no user is charged.
-  var delayUser: UInt64?
+  var delayUser: UserID?
   /// The highest fencing token revoked by a forced release.
   ///
   /// Revoked grants stay at the front of `holders` until they are incrementally removed.
-  var revokedThrough: UInt64 = 0
+  var revokedThrough = LockToken.zero
   /// The time of the latest timer that was set for the waiting claims, or 0 if there was none.
-  var claimTimer: UInt64 = 0
+  var claimTimer = ClusterTime.zero
   /// Whether a timer that will advance the lock's queue is already due.
   var isAdvanceDue = false
 }
@@ -39,28 +39,28 @@ struct LockEntryList: Sendable {
 
 /// A waiting or granted request for one or more locks.
 struct LockRequest: SlotElement {
-  let session: UInt64
+  let session: SessionID
   let sessionSlot: UInt32
   /// Whether the session exists only for this request.
   let hasDedicatedSession: Bool
   let sequence: UInt64
   let owner: UInt64
   /// The token of the enclosing grant, which belongs to the same session, or 0 if there is none.
-  let parent: UInt64
+  let parent: LockToken
   /// The lock delay to apply if the grant ends without being released, in nanoseconds.
   let lockDelay: UInt64
   /// The fencing token, or 0 while the request is waiting.
-  var token: UInt64 = 0
+  var token = LockToken.zero
   /// The time at which the request was granted, or enqueued if it is still waiting.
-  var startTime: UInt64
+  var startTime: ClusterTime
   /// The time at which waiting times out, or 0 if the request was granted immediately.
-  let deadline: UInt64
+  let deadline: ClusterTime
   var firstEntry = UInt32.max
   var entryCount = 0
   var nextInSession = UInt32.max
   var previousInSession = UInt32.max
 
-  var isWaiting: Bool { token == 0 }
+  var isWaiting: Bool { token == .zero }
 }
 
 /// A lock request's entry in the holder or waiter list of one lock.
@@ -103,12 +103,12 @@ struct LockTable: Sendable {
   /// A map from key prefixes to the names of the locks that guard them.
   var bindings = RecordTree()
   /// The latest fencing token, which increases monotonically across locks, restarts, and restores.
-  var lastToken: UInt64
+  var lastToken: LockToken
   /// The number of claims that are waiting for a key, which isn't stored in snapshots.
   var claimWaiterCount = 0
   var claimCursors = ClaimCursors()
 
-  init(lastToken: UInt64 = 0) {
+  init(lastToken: LockToken = .zero) {
     records = SlotTable(kind: 0)
     requests = SlotTable(kind: 1)
     entries = SlotTable(kind: 0)
@@ -118,7 +118,12 @@ struct LockTable: Sendable {
   func lock(named name: [UInt8]) -> UInt32? { names.slot(forKey: name) }
 
   /// Returns the slot of the request granted with `token`, or `nil` if it has been removed.
-  func findRequest(withToken token: UInt64) -> UInt32? { grants.slot(forKey: token.bigEndianBytes) }
+  func findRequest(withToken token: LockToken) -> UInt32? {
+    grants.slot(forKey: token.bigEndianBytes)
+  }
+
+  /// Returns the slot of the request granted with a fence's token, or `nil` if it has been removed.
+  func findRequest(of fence: Fence) -> UInt32? { findRequest(withToken: LockToken(fence.token)) }
 
   /// Returns the slot of the request's entry for `lock`, or `nil` if it has none.
   func findEntry(of requestSlot: UInt32, in lock: UInt32) -> UInt32? {
@@ -142,7 +147,11 @@ struct LockTable: Sendable {
   }
 
   /// Returns whether the lock can accept a holder in the given mode, ignoring any waiters.
-  static func admits(_ lock: borrowing LockRecord, _ mode: Acquire.Mode, at time: UInt64) -> Bool {
+  static func admits(
+    _ lock: borrowing LockRecord,
+    _ mode: Acquire.Mode,
+    at time: ClusterTime
+  ) -> Bool {
     guard lock.delayDeadline <= time else { return false }
     switch mode {
     case .exclusive, .claim: return lock.holders.count == 0
@@ -161,7 +170,7 @@ struct LockTable: Sendable {
   }
 
   /// Returns whether all targets can be granted immediately without overtaking a waiter.
-  func isFree(_ targets: [Acquire.Target], at time: UInt64) -> Bool {
+  func isFree(_ targets: [Acquire.Target], at time: ClusterTime) -> Bool {
     for target in targets {
       guard let slot = lock(named: target.name) else { continue }
       let isFree = records.withElement(slot) { lock in
@@ -218,8 +227,8 @@ struct LockTable: Sendable {
   }
 
   /// Grants all of a request's locks and returns the new fencing token.
-  mutating func grant(_ requestSlot: UInt32, wasWaiting: Bool, at time: UInt64) -> UInt64 {
-    lastToken += 1
+  mutating func grant(_ requestSlot: UInt32, wasWaiting: Bool, at time: ClusterTime) -> LockToken {
+    lastToken = lastToken.next
     let token = lastToken
     let isMultiLock = requests.update(requestSlot) { request in
       request.token = token
@@ -244,7 +253,11 @@ struct LockTable: Sendable {
   }
 
   /// Moves a waiting claim to a new lock named `key`, grants it, and returns the fencing token.
-  mutating func grantClaim(_ requestSlot: UInt32, on key: [UInt8], at time: UInt64) -> UInt64 {
+  mutating func grantClaim(
+    _ requestSlot: UInt32,
+    on key: [UInt8],
+    at time: ClusterTime
+  ) -> LockToken {
     let entrySlot = requests.withElement(requestSlot) { $0.firstEntry }
     let queue = entries.withElement(entrySlot) { $0.lock }
     removeFromQueue(entrySlot, of: queue, isMultiLock: false)
@@ -313,7 +326,7 @@ struct LockTable: Sendable {
   }
 
   /// Returns whether a waiting request is at the head of every queue and every lock admits it.
-  func canGrant(_ requestSlot: UInt32, at time: UInt64) -> Bool {
+  func canGrant(_ requestSlot: UInt32, at time: ClusterTime) -> Bool {
     var entrySlot = requests[requestSlot]?.firstEntry ?? Self.none
     while let current = entries[entrySlot, orNone: Self.none] {
       let isAdmitted = records.withElement(current.lock) { lock in
@@ -339,7 +352,7 @@ struct LockTable: Sendable {
   mutating func grantWaiters(
     _ pendingLocks: inout [UInt32],
     steps: inout Int,
-    at time: UInt64,
+    at time: ClusterTime,
     sessions: borrowing SlotTable<Session>,
     keyspace: borrowing MVCCStore
   ) -> [UInt32] {
@@ -351,7 +364,7 @@ struct LockTable: Sendable {
       }
       if let requestSlot = entries[first, orNone: Self.none]?.requestSlot,
         canGrant(requestSlot, at: time),
-        sessions.liveSlot(of: requests[requestSlot]?.session ?? 0, at: time) != nil
+        sessions.liveSlot(of: requests[requestSlot]?.session ?? .zero, at: time) != nil
       {
         guard steps > 0 else { return granted }
         let entryCount = requests[requestSlot]?.entryCount ?? 1
@@ -376,7 +389,7 @@ struct LockTable: Sendable {
 
   private mutating func removeIfUnused(
     _ slot: UInt32,
-    at time: UInt64,
+    at time: ClusterTime,
     _ keyspace: borrowing MVCCStore
   ) {
     guard let lock = records[slot], lock.holders.count == 0, lock.waiters.count == 0,
@@ -444,17 +457,13 @@ extension SlotTable {
 extension RecordTree {
   /// Returns the slot stored for `key`, or `nil` if there is none.
   func slot(forKey key: [UInt8]) -> UInt32? {
-    find(key.span).map { UInt32($0.created) }
+    find(key.span).map { UInt32($0.payload) }
   }
 
-  /// Stores a slot for `key`, using the record's `created` field.
+  /// Stores a slot for `key`.
   mutating func setSlot(_ slot: UInt32, forKey key: [UInt8]) {
     let emptyValue: [UInt8] = []
-    set(
-      key.span,
-      emptyValue.span,
-      KeyRecord.Metadata(modified: 0, created: UInt64(slot), version: 1, lease: 0, position: 0)
-    )
+    set(key.span, emptyValue.span, KeyRecord.Metadata(payload: UInt64(slot)))
   }
 }
 

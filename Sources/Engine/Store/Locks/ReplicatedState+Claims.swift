@@ -24,8 +24,8 @@ extension ReplicatedState {
       throw Failure(.tooManyOperations)
     }
     let stamp = KeyStamp.bytes(
-      dueTime: time.rawValue.addingSaturating(enqueue.delay * 1_000_000),
-      revision: keyspace.pendingRevision,
+      dueTime: time.adding(nanoseconds: enqueue.delay * 1_000_000).rawValue,
+      revision: keyspace.pendingRevision.rawValue,
       index: index
     )
     return Put(
@@ -41,7 +41,7 @@ extension ReplicatedState {
     _ context: inout ExecutionContext,
     into output: inout [UInt8]
   ) throws(Failure) {
-    guard isFenceValid(fence), let slot = locks.findRequest(withToken: fence.token) else {
+    guard isFenceValid(fence), let slot = locks.findRequest(of: fence) else {
       throw Failure(.fenced, bytes: fence.lock)
     }
     try context.charge(locks.entrySlots(slot).count)
@@ -52,9 +52,9 @@ extension ReplicatedState {
   /// Throws unless the caller's session holds every fence's grant.
   func requireOwnership(of fences: [Fence], by caller: Caller) throws(Failure) {
     for fence in fences {
-      let session = locks.findRequest(withToken: fence.token)
+      let session = locks.findRequest(of: fence)
         .flatMap { locks.requests[$0]?.session }
-      guard session == caller.session.rawValue else {
+      guard session == caller.session else {
         throw Failure(.lockNotHeld, bytes: fence.lock)
       }
     }
@@ -63,7 +63,7 @@ extension ReplicatedState {
   /// Releases the grants of a command that has committed.
   mutating func unlock(_ fences: [Fence], into output: inout AppliedOutput) {
     for fence in fences {
-      guard let slot = locks.findRequest(withToken: fence.token) else { continue }
+      guard let slot = locks.findRequest(of: fence) else { continue }
       removeLockRequest(slot, appliesDelay: false, into: &output)
     }
   }
@@ -72,7 +72,7 @@ extension ReplicatedState {
 
   /// Returns the lock to grant to a new claim, or `nil` if the claim has to wait.
   mutating func immediateTarget(forClaim target: Acquire.Target) -> Acquire.Target? {
-    guard locks.isFree([target], at: time.rawValue) else { return nil }
+    guard locks.isFree([target], at: time) else { return nil }
     return firstAvailableKey(under: target.name).map { Acquire.Target($0, .claim) }
   }
 
@@ -114,8 +114,8 @@ extension ReplicatedState {
         stepsLeft -= LockTable.stepsPerLock
         guard let key = firstAvailableKey(under: prefix, after: lastKey) else { break }
         lastKey = key
-        let token = locks.grantClaim(requestSlot, on: key, at: time.rawValue)
-        resolve(requestSlot, .lock(.claimed(token: token, key: key)), into: &output)
+        let token = locks.grantClaim(requestSlot, on: key, at: time)
+        resolve(requestSlot, .lock(.claimed(token: token.rawValue, key: key)), into: &output)
         // The lock may now be unused, or an ordinary request may be first in its queue.
         grantWaiters(of: [queue], into: &output)
       }
@@ -126,9 +126,9 @@ extension ReplicatedState {
   private func nextClaim(in queue: UInt32) -> (requestSlot: UInt32, prefix: [UInt8])? {
     guard let lock = locks.records[queue],
       let entry = locks.entries[lock.waiters.first, orNone: LockTable.none], entry.mode == .claim,
-      LockTable.admits(lock, .claim, at: time.rawValue),
+      LockTable.admits(lock, .claim, at: time),
       let session = locks.requests[entry.requestSlot]?.session,
-      liveSession(SessionID(session)) != nil
+      liveSession(session) != nil
     else { return nil }
     return (entry.requestSlot, lock.name)
   }
@@ -154,14 +154,15 @@ extension ReplicatedState {
     let count = keyspace.tree.liveCount(from: start.span, to: candidate.map { $0 + [0] } ?? end)
     stepsLeft -= min(count, limits.claimKeys) / 4
     guard count <= limits.claimKeys else { return nil }
-    guard let candidate, let dueTime = KeyStamp.dueTime(of: candidate[prefix.count...]),
-      dueTime > time.rawValue,
+    guard let candidate,
+      let dueTime = KeyStamp.dueTime(of: candidate[prefix.count...]).map(ClusterTime.init),
+      dueTime > time,
       // Treat a key as due if its due time is further away than the longest allowed delay. That can
       // happen after a salvage that lost the cluster time and so set the clock back.
-      dueTime - time.rawValue <= StateLimits.maxTTL * 1_000_000
+      dueTime.nanoseconds(since: time) <= StateLimits.maxTTL * 1_000_000
     else { return candidate }
     if let queue = locks.lock(named: prefix) {
-      scheduleClaims(in: queue, after: dueTime - time.rawValue)
+      scheduleClaims(in: queue, at: dueTime)
     }
     return nil
   }
@@ -196,12 +197,10 @@ extension ReplicatedState {
     return candidate
   }
 
-  private mutating func scheduleClaims(in queue: UInt32, after delay: UInt64) {
-    let now = time.rawValue
-    let dueTime = now.addingSaturating(delay)
+  private mutating func scheduleClaims(in queue: UInt32, at dueTime: ClusterTime) {
     let scheduledTime = locks.records.withElement(queue) { $0.claimTimer }
-    guard scheduledTime <= now || dueTime < scheduledTime else { return }
-    let fireTime = min(dueTime, now.addingSaturating(Self.maxDueTimerDelay))
+    guard scheduledTime <= time || dueTime < scheduledTime else { return }
+    let fireTime = min(dueTime, time.adding(nanoseconds: Self.maxDueTimerDelay))
     locks.records.update(queue) { $0.claimTimer = fireTime }
     schedule(Timer(time: fireTime, kind: .lockAdvance, id: locks.records.id(ofSlot: queue)))
   }
@@ -220,7 +219,7 @@ extension LockTable {
     let (token, first) = requests.withElement(requestSlot) { ($0.token, $0.firstEntry) }
     guard let entry = entries[first, orNone: Self.none], entry.mode == .claim,
       let key = records[entry.lock]?.name
-    else { return .granted(token: token) }
-    return .claimed(token: token, key: key)
+    else { return .granted(token: token.rawValue) }
+    return .claimed(token: token.rawValue, key: key)
   }
 }

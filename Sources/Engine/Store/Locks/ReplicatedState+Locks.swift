@@ -20,31 +20,30 @@ extension ReplicatedState {
     guard locks.records.hasCapacityForBatch, locks.entries.hasCapacityForBatch else {
       throw Resource.locks.failure(.table, limit: locks.entries.count)
     }
-    let now = time.rawValue
     let claimed = acquire.isClaim ? immediateTarget(forClaim: acquire.targets[0]) : nil
-    let isFree = acquire.isClaim ? claimed != nil : locks.isFree(acquire.targets, at: now)
+    let isFree = acquire.isClaim ? claimed != nil : locks.isFree(acquire.targets, at: time)
     let requester = requester(of: acquire, by: caller)
     if !isFree { try checkCanWait(acquire, of: requester, by: caller) }
-    let deadline = isFree ? 0 : now.addingSaturating(acquire.wait.millisecondsAsNanoseconds)
+    let deadline = isFree ? .zero : time.adding(nanoseconds: acquire.wait.millisecondsAsNanoseconds)
     let request = LockRequest(
-      session: caller.session.rawValue,
+      session: caller.session,
       sessionSlot: slot,
       hasDedicatedSession: acquire.hasDedicatedSession && caller.sequence.rawValue == 1,
       sequence: caller.sequence.rawValue,
       owner: acquire.owner,
       parent: requester.parent,
       lockDelay: min(acquire.delay, CommandLimits.maxLockDelay) * 1_000_000,
-      startTime: now,
+      startTime: time,
       deadline: deadline
     )
     let requestSlot = locks.add(request, claimed.map { [$0] } ?? acquire.targets, isGranted: isFree)
     link(requestSlot, to: slot)
     quotas.charge(acquire.targets.count, of: .locks, to: user)
     guard !isFree else {
-      _ = locks.grant(requestSlot, wasWaiting: false, at: now)
+      _ = locks.grant(requestSlot, wasWaiting: false, at: time)
       return output.reply(.lock(locks.grantState(of: requestSlot)))
     }
-    if deadline != .max {
+    if deadline != .never {
       let id = locks.requests.id(ofSlot: requestSlot)
       schedule(Timer(time: deadline, kind: .lockWaitTimeout, id: id))
     }
@@ -69,13 +68,14 @@ extension ReplicatedState {
 
   /// Returns the origin of a request, ignoring a parent that the caller's session doesn't hold.
   private func requester(of acquire: Acquire, by caller: Caller) -> LockTable.Requester {
-    let session = caller.session.rawValue
-    let parentSlot = acquire.parent == 0 ? nil : locks.findRequest(withToken: acquire.parent)
+    let session = caller.session
+    let parent = LockToken(acquire.parent)
+    let parentSlot = parent == .zero ? nil : locks.findRequest(withToken: parent)
     let holdsParent = parentSlot.flatMap { locks.requests[$0]?.session } == session
     return LockTable.Requester(
       session: session,
       owner: acquire.owner,
-      parent: holdsParent ? acquire.parent : 0
+      parent: holdsParent ? parent : .zero
     )
   }
 
@@ -108,7 +108,8 @@ extension ReplicatedState {
       let name = permits(.inspectLock(edge.lock), principal) ? edge.lock : [UInt8(ascii: "?")]
       guard bytes.count + name.count + 10 <= Failure.byteLimit else { break }
       bytes.append(short: name)
-      bytes.append(littleEndian: canInspect(edge.holder, principal) ? edge.holder : 0)
+      let holder = canInspect(edge.holder.asLease, principal) ? edge.holder : .zero
+      holder.encode(into: &bytes)
     }
     return bytes
   }
@@ -120,7 +121,7 @@ extension ReplicatedState {
     guard
       let requestSlot = locks.findRequest(
         sequence: caller.sequence.rawValue,
-        session: caller.session.rawValue
+        session: caller.session
       ),
       let isWaiting = locks.requests[requestSlot]?.isWaiting
     else { return nil }
@@ -142,8 +143,8 @@ extension ReplicatedState {
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    guard let requestSlot = locks.findRequest(withToken: release.token),
-      locks.requests[requestSlot]?.session == caller.session.rawValue, caller.slot != nil,
+    guard let requestSlot = locks.findRequest(withToken: LockToken(release.token)),
+      locks.requests[requestSlot]?.session == caller.session, caller.slot != nil,
       !locks.isRevoked(requestSlot)
     else { throw Failure(.lockNotHeld, bytes: release.name) }
     guard !release.name.isEmpty else {
@@ -160,7 +161,7 @@ extension ReplicatedState {
 
   /// Returns the caller as if it had sent its request in the dedicated session of a grant.
   func holder(of fence: Fence, for caller: Caller) throws(Failure) -> Caller {
-    guard isFenceValid(fence), let slot = locks.findRequest(withToken: fence.token),
+    guard isFenceValid(fence), let slot = locks.findRequest(of: fence),
       let request = locks.requests[slot]
     else { throw Failure(.lockNotHeld, bytes: fence.lock) }
     if let code = authorizationError(for: caller.principal, sessionSlot: request.sessionSlot) {
@@ -170,7 +171,7 @@ extension ReplicatedState {
     guard request.hasDedicatedSession else { throw Failure(.sessionRequired) }
     var holder = caller
     holder.slot = request.sessionSlot
-    holder.session = SessionID(request.session)
+    holder.session = request.session
     return holder
   }
 
@@ -183,7 +184,7 @@ extension ReplicatedState {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
     // This command is inside the session's window, so an earlier request can't be beyond it.
     guard sequence < caller.sequence else { throw Failure(.malformed) }
-    let session = caller.session.rawValue
+    let session = caller.session
     if let requestSlot = locks.findRequest(sequence: sequence.rawValue, session: session) {
       if locks.requests.withElement(requestSlot, { $0.isWaiting }) {
         resolve(requestSlot, .failure(Failure(.lockCancelled)), into: &output)
@@ -197,7 +198,10 @@ extension ReplicatedState {
   }
 
   /// Returns whether the caller may still use each of the grants with the given fencing tokens.
-  mutating func statuses(ofGrants tokens: [UInt64], for caller: Caller) -> [GrantStatus] {
+  mutating func statuses(
+    ofGrants tokens: some Sequence<LockToken>,
+    for caller: Caller
+  ) -> [GrantStatus] {
     let grants = tokens.map { heldLocks(ofGrant: $0, in: caller.session) }
     let names = grants.flatMap(\.self)
     commandWork.charge(keys: names.count)
@@ -208,9 +212,9 @@ extension ReplicatedState {
     }
   }
 
-  private func heldLocks(ofGrant token: UInt64, in session: SessionID) -> [[UInt8]] {
+  private func heldLocks(ofGrant token: LockToken, in session: SessionID) -> [[UInt8]] {
     guard let requestSlot = locks.findRequest(withToken: token),
-      locks.requests[requestSlot]?.session == session.rawValue, !locks.isRevoked(requestSlot)
+      locks.requests[requestSlot]?.session == session, !locks.isRevoked(requestSlot)
     else { return [] }
     return locks.entrySlots(requestSlot).map { entrySlot in
       locks.records.withElement(locks.entries.withElement(entrySlot) { $0.lock }) { $0.name }
@@ -219,7 +223,7 @@ extension ReplicatedState {
 
   mutating func forceRelease(
     _ name: [UInt8],
-    through knownToken: UInt64,
+    through knownToken: LockToken,
     into output: inout AppliedOutput
   ) throws(Failure) {
     guard let lock = locks.lock(named: name), let newestToken = locks.newestGrant(of: lock) else {
@@ -248,8 +252,8 @@ extension ReplicatedState {
       if let request = locks.requests[requestSlot], let name = locks.records[lock]?.name {
         stepsLeft -= LockTable.stepsPerLock * request.entryCount
         output.push(
-          .lockLost(token: request.token, name: name),
-          to: SessionID(request.session),
+          .lockLost(token: request.token.rawValue, name: name),
+          to: request.session,
           sequence: SequenceNumber(request.sequence)
         )
       }
@@ -262,16 +266,16 @@ extension ReplicatedState {
     guard locks.records[lock]?.isAdvanceDue == false else { return }
     locks.records.update(lock) { $0.isAdvanceDue = true }
     let id = locks.records.id(ofSlot: lock)
-    timers.insert(Timer(time: time.rawValue, kind: .lockAdvance, id: id))
+    timers.insert(Timer(time: time, kind: .lockAdvance, id: id))
   }
 
   /// Returns whether the fencing token's grant still holds the lock and its session is alive.
   func isFenceValid(_ fence: Fence) -> Bool {
-    guard let requestSlot = locks.findRequest(withToken: fence.token),
+    guard let requestSlot = locks.findRequest(of: fence),
       let lock = locks.lock(named: fence.lock), locks.findEntry(of: requestSlot, in: lock) != nil,
       !locks.isRevoked(requestSlot), let session = locks.requests[requestSlot]?.session
     else { return false }
-    return liveSession(SessionID(session)) != nil
+    return liveSession(session) != nil
   }
 
   /// The maximum number of tree lookups used to find a key's prefix binding.
@@ -310,8 +314,7 @@ extension ReplicatedState {
     guard locks.bindings.count < limits.bindings else {
       throw Failure(.limitReached, detail: UInt64(limits.bindings))
     }
-    let metadata = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
-    locks.bindings.set(bind.prefix.span, bind.lock.span, metadata)
+    locks.bindings.set(bind.prefix.span, bind.lock.span, KeyRecord.Metadata())
     output.reply(.done)
   }
 
@@ -338,7 +341,7 @@ extension ReplicatedState {
       }
     }
     let sequence = SequenceNumber(request.sequence)
-    output.push(.lockResolved(sequence, reply), to: SessionID(request.session), sequence: sequence)
+    output.push(.lockResolved(sequence, reply), to: request.session, sequence: sequence)
   }
 
   /// Grants released locks to their waiters, deferring any work that exceeds the step budget.
@@ -354,13 +357,13 @@ extension ReplicatedState {
     let granted = locks.grantWaiters(
       &pendingLocks,
       steps: &stepsLeft,
-      at: time.rawValue,
+      at: time,
       sessions: sessions,
       keyspace: keyspace
     )
     for requestSlot in granted {
-      let token = locks.requests[requestSlot]?.token ?? 0
-      resolve(requestSlot, .lock(.granted(token: token)), into: &output)
+      let token = locks.requests[requestSlot]?.token ?? .zero
+      resolve(requestSlot, .lock(.granted(token: token.rawValue)), into: &output)
     }
     for lock in Set(pendingLocks).sorted() { scheduleAdvance(for: lock) }
   }
@@ -387,12 +390,12 @@ extension ReplicatedState {
     guard let removed = locks.requests[requestSlot] else { return [] }
     var releasedLocks: [UInt32] = []
     let delayDeadline =
-      appliesDelay && !removed.isWaiting ? time.rawValue.addingSaturating(removed.lockDelay) : 0
+      appliesDelay && !removed.isWaiting ? time.adding(nanoseconds: removed.lockDelay) : .zero
     for entrySlot in locks.entrySlots(requestSlot) {
       guard let lock = locks.entries[entrySlot]?.lock else { continue }
       releasedLocks.append(lock)
       let isRevoked = locks.records.withElement(lock) { removed.token <= $0.revokedThrough }
-      if delayDeadline > time.rawValue, !isRevoked {
+      if delayDeadline > time, !isRevoked {
         let user = sessions.withElement(removed.sessionSlot) { $0.user }
         applyLockDelay(lock, until: delayDeadline, charging: user)
       }
@@ -409,7 +412,7 @@ extension ReplicatedState {
     quotas.charge(-entryCount, of: .locks, to: sessions.withElement(slot) { $0.user })
   }
 
-  private mutating func applyLockDelay(_ lock: UInt32, until: UInt64, charging user: UInt64) {
+  private mutating func applyLockDelay(_ lock: UInt32, until: ClusterTime, charging user: UserID) {
     if locks.records[lock]?.delayUser == nil {
       locks.records.update(lock) { $0.delayUser = user }
       quotas.charge(1, of: .locks, to: user)

@@ -8,7 +8,7 @@ struct PeakUsage: Sendable {
   private var current: (peak: UInt64, drop: UInt64) = (0, 0)
   private var previous: (peak: UInt64, drop: UInt64) = (0, 0)
   /// The cluster time at which the current period ends.
-  private(set) var periodEnd: UInt64 = 0
+  private(set) var periodEnd = ClusterTime.zero
 
   init() {}
 
@@ -17,11 +17,11 @@ struct PeakUsage: Sendable {
 
   /// Records the usage before an entry, which has been the usage since the previous entry.
   @inline(__always)
-  mutating func record(_ usage: UInt64, at now: UInt64, period: UInt64) {
+  mutating func record(_ usage: UInt64, at now: ClusterTime, period: UInt64) {
     if now >= periodEnd {
-      previous = now - periodEnd < period ? current : (0, 0)
+      previous = now.nanoseconds(since: periodEnd) < period ? current : (0, 0)
       current = (0, 0)
-      periodEnd = now.addingSaturating(period)
+      periodEnd = now.adding(nanoseconds: period)
     }
     current.peak = max(current.peak, usage)
   }
@@ -37,12 +37,12 @@ extension PeakUsage: WireCodable {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
     current = (try input.read(), try input.read())
     previous = (try input.read(), try input.read())
-    periodEnd = try input.read()
+    periodEnd = try ClusterTime(decoding: &input)
   }
 
   func encode(into output: inout [UInt8]) {
     output.append(littleEndian: [
-      current.peak, current.drop, previous.peak, previous.drop, periodEnd,
+      current.peak, current.drop, previous.peak, previous.drop, periodEnd.rawValue,
     ])
   }
 }

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostWire
 
 /// The amount of each ``Resource`` that each user is using.
 ///
@@ -19,7 +20,7 @@ struct QuotaLedger: Sendable {
   }
 
   private struct Account: Sendable {
-    let user: UInt64
+    let user: UserID
     /// The user's index in the user table.
     let index: Int
     var isAdmin = false
@@ -38,10 +39,10 @@ struct QuotaLedger: Sendable {
   var nodeSessionCount = 0
 
   /// Returns whether `user` is the ID of a user that has been removed.
-  func isRemoved(_ user: UInt64) -> Bool { user != 0 && position(of: user) == nil }
+  func isRemoved(_ user: UserID) -> Bool { user != .zero && position(of: user) == nil }
 
-  func usage(of resource: Resource, by user: UInt64) -> Int {
-    guard user != 0 else { return anonymous[resource] }
+  func usage(of resource: Resource, by user: UserID) -> Int {
+    guard user != .zero else { return anonymous[resource] }
     return position(of: user).map { accounts[$0].usage[resource] } ?? 0
   }
 
@@ -52,8 +53,8 @@ struct QuotaLedger: Sendable {
 
   /// Adds `amount` to a user's usage, or releases capacity if it is negative.
   @inline(__always)
-  mutating func charge(_ amount: Int, of resource: Resource, to user: UInt64) {
-    if user == 0 {
+  mutating func charge(_ amount: Int, of resource: Resource, to user: UserID) {
+    if user == .zero {
       anonymous[resource] += amount
     } else {
       guard let position = position(of: user) else { return }
@@ -64,19 +65,19 @@ struct QuotaLedger: Sendable {
   }
 
   /// Charges for caching a one-shot reply, or releases that charge if `count` is -1.
-  mutating func chargeOneShot(_ count: Int, byteCount: Int, to user: UInt64) {
+  mutating func chargeOneShot(_ count: Int, byteCount: Int, to user: UserID) {
     charge(count, of: .oneShots, to: user)
     guard byteCount > StateLimits.smallReplyBytes else { return }
     charge(count * byteCount, of: .oneShotBytes, to: user)
   }
 
-  mutating func chargeSession(_ count: Int, to user: UInt64, isNodeOwned: Bool) {
+  mutating func chargeSession(_ count: Int, to user: UserID, isNodeOwned: Bool) {
     if isNodeOwned { nodeSessionCount += count } else { charge(count, of: .sessions, to: user) }
   }
 
   /// Opens, closes, and reclassifies accounts to match the user table.
   mutating func reconcile(with table: UserTable) {
-    let lastUser = accounts.last?.user ?? 0
+    let lastUser = accounts.last?.user ?? .zero
     accounts.removeAll { table[$0.index].id != $0.user }
     let added = table.records.indices.filter { table[$0].id > lastUser }
     accounts += added.map { Account(user: table[$0].id, index: $0) }
@@ -91,7 +92,7 @@ struct QuotaLedger: Sendable {
     }
   }
 
-  private func position(of user: UInt64) -> Int? {
+  private func position(of user: UserID) -> Int? {
     let position = accounts.partitionPoint { $0.user < user }
     return position < accounts.count && accounts[position].user == user ? position : nil
   }

@@ -13,7 +13,7 @@ extension ReplicatedState {
   func shortage(
     of resource: Resource,
     for principal: Principal,
-    user: UInt64,
+    user: UserID,
     margin: Int = 0
   ) -> Failure? {
     let capacity = capacity(of: resource)
@@ -57,7 +57,7 @@ extension ReplicatedState {
   }
 
   /// Throws unless the caller may use more of a resource, and returns the user ID to charge.
-  func requireCapacity(of resource: Resource, for caller: Caller) throws(Failure) -> UInt64 {
+  func requireCapacity(of resource: Resource, for caller: Caller) throws(Failure) -> UserID {
     let user = userID(of: caller.credential)
     if let failure = shortage(of: resource, for: caller.principal, user: user) { throw failure }
     return user
@@ -65,7 +65,7 @@ extension ReplicatedState {
 
   /// Throws if a `limit watches` rule allows no more than the user's `count` on this node.
   func requireWatchQuota(for credential: Credential, count: Int) throws(Failure) {
-    guard let index = users.principal(with: credential, at: time.rawValue).userIndex,
+    guard let index = users.principal(with: credential, at: time).userIndex,
       let limit = users.limit(.watches, of: index), count >= limit
     else { return }
     throw QuotaScope.user.failure(.quotaExceeded, limit: Int(limit), of: "watches per node")

@@ -39,7 +39,7 @@ extension ReplicatedState {
   }
 
   /// Returns the restrictions on the reply to a one-shot request, or `nil` if there are none.
-  func oneShotShortage(for caller: Caller, user: UInt64, kind: CommandKind?) -> ReplyShortage? {
+  func oneShotShortage(for caller: Caller, user: UserID, kind: CommandKind?) -> ReplyShortage? {
     let principal = caller.principal
     if let failure = shortage(of: .oneShots, for: principal, user: user) {
       let essentialReserve = StateLimits.adminReserve(of: capacity(of: .oneShots))

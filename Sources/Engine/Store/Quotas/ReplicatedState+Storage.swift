@@ -14,7 +14,7 @@ extension KeyRecord {
   @inline(__always)
   var footprint: UInt64 {
     // A second copy of the key is in the index of attached keys, or will be in its tombstone.
-    let (copies, extra) = lease == 0 ? (1, tombstoneByteCount) : (2, keyByteCount)
+    let (copies, extra) = lease == .zero ? (1, tombstoneByteCount) : (2, keyByteCount)
     let bytes = byteCount &+ extra
     // Add an eighth for rounding up to the allocator's size classes, which are that far apart.
     return UInt64(truncatingIfNeeded: copies &* Self.overhead &+ bytes &+ bytes >> 3)
@@ -170,7 +170,7 @@ extension ReplicatedState {
 
   /// The time at which ``defaultHistorySize`` may stop including room for recent deletions, or
   /// `nil` if the history doesn't need that room.
-  var peakUsageDeadline: UInt64? {
+  var peakUsageDeadline: ClusterTime? {
     guard keyspace.historyBytes > limits.minHistoryBytes else { return nil }
     return peakUsage.deletedByteCount > 0 ? peakUsage.periodEnd : nil
   }
@@ -189,18 +189,18 @@ extension ReplicatedState {
   /// The time at which an idle cluster must discard expired or compacted history.
   ///
   /// The deadline includes some slack, so that one entry compacts many changes.
-  var historyDeadline: UInt64? {
+  var historyDeadline: ClusterTime? {
     guard keyspace.changes.count > 0, !isOldestChangeHeld else { return nil }
     let oldest = keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition)
     guard oldest.revision > keyspace.oldestRevision else {
-      return time.rawValue.addingSaturating(10_000_000)
+      return time.adding(nanoseconds: 10_000_000)
     }
     let (age, revisions) = historyRetention
-    guard keyspace.revision - oldest.revision >= revisions else { return nil }
-    return oldest.time.addingSaturating(age + max(age / 16, 1_000_000_000))
+    guard keyspace.revision.revisions(since: oldest.revision) >= revisions else { return nil }
+    return oldest.time.adding(nanoseconds: age + max(age / 16, 1_000_000_000))
   }
 
-  private var oldestChangeTime: UInt64? {
+  private var oldestChangeTime: ClusterTime? {
     guard keyspace.changes.count > 0 else { return nil }
     return keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition).time
   }
@@ -216,8 +216,8 @@ extension ReplicatedState {
     status[.historyBytes] = keyspace.historyBytes
     status[.historyLimitBytes] = historyByteLimit
     status[.historyRetentionMilliseconds] = historyRetention.age / 1_000_000
-    let now = displayTime.rawValue
-    status[.historyWindowMilliseconds] = (now - min(now, oldestChangeTime ?? now)) / 1_000_000
+    let window = oldestChangeTime.map { displayTime.nanoseconds(since: $0) } ?? 0
+    status[.historyWindowMilliseconds] = window / 1_000_000
     status[.configuredSettings] = ClusterSetting.configurable.reduce(0) { bits, setting in
       settings[setting] == 0 ? bits : bits | 1 << UInt64(setting.rawValue)
     }

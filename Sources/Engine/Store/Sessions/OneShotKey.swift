@@ -14,7 +14,7 @@ struct OneShotKey: Sendable {
   let id: OneShotID
   var expiry: ClusterTime
   /// The sender's user ID, or 0 for anonymous callers and the data directory's owner.
-  var user: UInt64
+  var user: UserID
 
   var bytes: [UInt8] {
     var key: [UInt8] = []
@@ -22,7 +22,7 @@ struct OneShotKey: Sendable {
     key.append(littleEndian: expiry.rawValue.byteSwapped)
     key.append(littleEndian: id.high)
     key.append(littleEndian: id.low)
-    if user != 0 { key.append(littleEndian: user) }
+    if user != .zero { user.encode(into: &key) }
     return key
   }
 

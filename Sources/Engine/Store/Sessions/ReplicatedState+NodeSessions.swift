@@ -14,7 +14,7 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) {
     var caller = sender
-    let now = time.rawValue
+    let now = time
     caller.principal = users.principal(with: caller.credential, at: now)
     guard caller.principal.isUnrestricted || caller.principal.userIndex != nil else {
       return output.fail(.notAuthenticated)
@@ -27,10 +27,10 @@ extension ReplicatedState {
     }
     // The node may have chosen the session before it learned of a change to the users. Reporting
     // the session as expired makes the node open another one.
-    guard let slot = sessions.liveSlot(of: caller.session.rawValue - 1, at: now, isNodeOwned: true),
+    guard let slot = sessions.liveSlot(of: caller.session.tableID, at: now, isNodeOwned: true),
       authorizationError(for: caller.principal, sessionSlot: slot) == nil
     else { return output.fail(.sessionExpired) }
-    _ = sessions.update(slot) { $0.deadline = max($0.deadline, now.addingSaturating($0.ttl)) }
+    _ = sessions.update(slot) { $0.deadline = max($0.deadline, now.adding(nanoseconds: $0.ttl)) }
     caller.slot = slot
     apply(command, by: caller, in: slot, firstIncomplete, into: &output)
   }

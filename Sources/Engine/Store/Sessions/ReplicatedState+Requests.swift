@@ -52,7 +52,7 @@ extension ReplicatedState {
       }
       guard let slot = liveSession(session) else { return output.fail(.sessionExpired) }
       var caller = Caller(slot: slot, session: session, sequence: sequence, credential: credential)
-      caller.principal = users.principal(with: credential, at: time.rawValue)
+      caller.principal = users.principal(with: credential, at: time)
       if let code = authorizationError(for: caller.principal, sessionSlot: slot) {
         return output.fail(code == .permissionDenied ? .sessionNotOwned : code)
       }
@@ -173,11 +173,11 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) {
     guard expiry >= time else { return output.fail(.oneShotExpired, detail: time.rawValue) }
-    guard expiry.rawValue - time.rawValue <= limits.maxOneShotTTL else {
+    guard expiry.nanoseconds(since: time) <= limits.maxOneShotTTL else {
       return output.fail(.oneShotTooFarAhead, detail: time.rawValue)
     }
     var caller = Caller(credential: credential)
-    caller.principal = users.principal(with: credential, at: time.rawValue)
+    caller.principal = users.principal(with: credential, at: time)
     // Don't let unauthenticated clients consume space in the reply cache.
     guard caller.principal.isUnrestricted || caller.principal.userIndex != nil else {
       return output.fail(.notAuthenticated)
@@ -190,7 +190,7 @@ extension ReplicatedState {
     // A node with an outdated cluster time chooses an early expiry, which must not shorten the
     // period in which its client can retry.
     if hasFingerprint, id.isStandalone {
-      key.expiry = ClusterTime(time.rawValue.addingSaturating(limits.maxOneShotTTL))
+      key.expiry = time.adding(nanoseconds: limits.maxOneShotTTL)
     }
     if let cachedReply = replyCache.reply(for: key, at: time) {
       guard cachedReply.requestFingerprint == id.fingerprint else {
@@ -206,7 +206,7 @@ extension ReplicatedState {
       // The cached reply may or may not belong to this caller. Executing could apply the request
       // twice, and returning the reply could leak another caller's data. Return the reply only if
       // no user owns it and the caller may read anything. Otherwise, report an unknown outcome.
-      guard user == 0, authorizationError(of: .administer, by: credential) == nil else {
+      guard user == .zero, authorizationError(of: .administer, by: credential) == nil else {
         return output.fail(.alreadyAcknowledged)
       }
       return cachedReply.withValue { reply in output.replyBytes.append(contentsOf: reply) }

@@ -11,22 +11,22 @@ extension ReplicatedState {
 
   /// Returns the session's slot, or `nil` if it is unknown, closed, or past its deadline.
   func liveSession(_ id: SessionID) -> UInt32? {
-    sessions.liveSlot(of: id.rawValue, at: time.rawValue)
+    sessions.liveSlot(of: id, at: time)
   }
 
   /// Returns the estimated time until the first session or lease that a command renews expires.
   ///
   /// The result is `nil` if the command renews nothing that is live.
   package func timeToExpiry(renewedBy command: Command, in session: SessionID) -> Duration? {
-    let deadline: UInt64? =
+    let deadline: ClusterTime? =
       switch command {
       case .keepAlive, .keepAliveWithGrants:
         liveSession(session).map { sessions.withElement($0) { $0.deadline } }
       case .renewLeases(let ids):
-        ids.compactMap(liveLease).compactMap { leases[$0]?.deadline }.min()
+        ids.compactMap { liveLease(LeaseNumber($0)) }.compactMap { leases[$0]?.deadline }.min()
       default: nil
       }
-    return deadline.map { .nanoseconds($0) - .nanoseconds(estimatedTime.rawValue) }
+    return deadline.map { .nanoseconds($0.rawValue) - .nanoseconds(estimatedTime.rawValue) }
   }
 
   mutating func openSession(
@@ -44,7 +44,7 @@ extension ReplicatedState {
   /// Adds a node's session, which doesn't count toward any session quota, and returns its slot.
   ///
   /// These sessions have a limit of their own. Their replies still count as the user's.
-  mutating func insertNodeSession(ttl: TimeToLive, user: UInt64) throws(Failure) -> UInt32 {
+  mutating func insertNodeSession(ttl: TimeToLive, user: UserID) throws(Failure) -> UInt32 {
     guard quotas.nodeSessionCount < limits.sessions else {
       throw Resource.sessions.failure(.table, limit: limits.sessions)
     }
@@ -54,16 +54,17 @@ extension ReplicatedState {
   private mutating func insertSession(
     ttl: TimeToLive,
     label: [UInt8],
-    user: UInt64,
+    user: UserID,
     isNodeOwned: Bool
   ) throws(Failure) -> UInt32 {
     guard sessions.hasCapacity else {
       throw Resource.sessions.failure(.table, limit: sessions.count)
     }
-    let deadline = try ttl.deadline(after: time.rawValue)
+    let deadline = try ttl.deadline(after: time)
     // Keys attach to leases and sessions by ID, so skip IDs that a client assigned to a lease.
-    let slot = sessions.insert(avoiding: leases.isCustomID, seed: idSeed) { id in
-      Session(id: id, ttl: ttl.nanoseconds, label: label, user: user, deadline: deadline)
+    let isTaken = { [leases] (id: UInt64) in leases.isCustomID(LeaseNumber(id)) }
+    let slot = sessions.insert(avoiding: isTaken, seed: idSeed) { id in
+      Session(id: SessionID(id), ttl: ttl.nanoseconds, label: label, user: user, deadline: deadline)
     }
     if isNodeOwned { sessions.update(slot) { $0.isNodeOwned = true } }
     quotas.chargeSession(1, to: user, isNodeOwned: isNodeOwned)
@@ -77,15 +78,15 @@ extension ReplicatedState {
     guard !quotas.isRemoved(sessions.withElement(slot) { $0.user }) else {
       throw Failure(.permissionDenied)
     }
-    let now = time.rawValue
+    let now = time
     _ = sessions.update(slot) { session in
-      session.deadline = max(session.deadline, now.addingSaturating(session.ttl))
+      session.deadline = max(session.deadline, now.adding(nanoseconds: session.ttl))
     }
   }
 
   mutating func closeSession(_ caller: Caller, into output: inout AppliedOutput) throws(Failure) {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
-    guard permits(.deleteAttachedKeys(caller.session.rawValue), caller.principal) else {
+    guard permits(.deleteAttachedKeys(caller.session.asLease), caller.principal) else {
       throw Failure(.permissionDenied)
     }
     endSession(slot, isClean: true)
@@ -138,7 +139,7 @@ extension ReplicatedState {
     defer { if output.auditLevel == .writes { auditExpirations(from: firstChange, into: &output) } }
     replyCache.removeExpired(at: time, limit: limits.cleanupSteps, quotas: &quotas)
     stepsLeft = limits.cleanupSteps
-    while stepsLeft > 0, let timer = timers.first, timer.time <= time.rawValue {
+    while stepsLeft > 0, let timer = timers.first, timer.time <= time {
       stepsLeft -= 1
       switch timer.kind {
       case .sessionExpiry: handleSessionTimer(timer)
@@ -170,7 +171,7 @@ extension ReplicatedState {
   mutating func schedule(_ timer: Timer) {
     let liveCount = sessions.count + leases.count + locks.requests.count + locks.records.count
     if timers.count > 2 * liveCount + limits.spareTimers {
-      var random = SplitMix64(seed: outputHash ^ timer.id ^ timer.time)
+      var random = SplitMix64(seed: outputHash ^ timer.id ^ timer.time.rawValue)
       for _ in 0..<min(8, timers.count) {
         let index = Int(random.below(UInt64(timers.count)))
         if currentDeadline(of: timers.element(at: index)) == nil { timers.remove(at: index) }
@@ -183,7 +184,7 @@ extension ReplicatedState {
   /// accurate.
   mutating func pruneStaleTimers() {
     for _ in 0..<limits.cleanupSteps {
-      guard let timer = timers.first, timer.time > time.rawValue else { return }
+      guard let timer = timers.first, timer.time > time else { return }
       guard let fireTime = currentDeadline(of: timer) else {
         _ = timers.popFirst()
         continue
@@ -194,7 +195,7 @@ extension ReplicatedState {
   }
 
   /// Returns the timer's up-to-date deadline, or `nil` if the timer is no longer needed.
-  private func currentDeadline(of timer: Timer) -> UInt64? {
+  private func currentDeadline(of timer: Timer) -> ClusterTime? {
     switch timer.kind {
     case .sessionExpiry:
       guard let slot = sessions.slot(of: timer.id) else { return nil }
@@ -224,13 +225,13 @@ extension ReplicatedState {
     guard deadline <= timer.time else {
       return timers.replaceFirst(with: Timer(time: deadline, kind: .sessionExpiry, id: timer.id))
     }
-    timers.replaceFirst(with: Timer(time: time.rawValue, kind: .sessionReap, id: timer.id))
+    timers.replaceFirst(with: Timer(time: time, kind: .sessionReap, id: timer.id))
     endSession(slot, isClean: false)
   }
 
   /// Incrementally removes a terminating session's lock requests and keys, then the session itself.
   private mutating func reapSession(_ slot: UInt32, into output: inout AppliedOutput) {
-    let id = sessions.id(ofSlot: slot)
+    let id = SessionID(sessions.id(ofSlot: slot))
     let appliesDelay = sessions.withElement(slot) { $0.didExpire }
     stepsLeft = max(stepsLeft, 1)
     while stepsLeft > 0 {
@@ -239,11 +240,11 @@ extension ReplicatedState {
       stepsLeft -= LockTable.stepsPerLock * (locks.requests[requestSlot]?.entryCount ?? 1)
       removeLockRequest(requestSlot, appliesDelay: appliesDelay, into: &output)
     }
-    if stepsLeft > 0, removeKeys(of: id) {
+    if stepsLeft > 0, removeKeys(of: id.asLease) {
       guard let session = sessions.remove(slot) else { return }
       quotas.chargeSession(-1, to: session.user, isNodeOwned: session.isNodeOwned)
     } else {
-      timers.insert(Timer(time: time.rawValue, kind: .sessionReap, id: id))
+      timers.insert(Timer(time: time, kind: .sessionReap, id: id.rawValue))
     }
   }
 }

@@ -19,7 +19,7 @@ struct ReplyCache: Sendable {
   var isEmpty: Bool { replies.count == 0 && expiries.count == 0 }
 
   /// Calls `body` with the user ID and the size of each reply.
-  func forEachReply(_ body: (UInt64, Int) -> Void) {
+  func forEachReply(_ body: (UserID, Int) -> Void) {
     let start: [UInt8] = []
     replies.visit(from: start.span, to: nil) { record in
       body(record.withKey { Self.user(inKey: $0) }, record.valueByteCount)
@@ -27,8 +27,13 @@ struct ReplyCache: Sendable {
     }
   }
 
-  private static func user(inKey key: borrowing Span<UInt8>) -> UInt64 {
-    key.count == OneShotKey.baseByteCount + 8 ? key.load(at: OneShotKey.baseByteCount) : 0
+  private static func user(inKey key: borrowing Span<UInt8>) -> UserID {
+    guard key.count == OneShotKey.baseByteCount + 8 else { return .zero }
+    return UserID(key.load(at: OneShotKey.baseByteCount))
+  }
+
+  private static func expiry(inKey key: borrowing Span<UInt8>) -> ClusterTime {
+    ClusterTime(key.load(at: 0, as: UInt64.self).byteSwapped)
   }
 
   /// Adds the next reply from a snapshot.
@@ -46,9 +51,7 @@ struct ReplyCache: Sendable {
     at bytes: [UInt8],
     fingerprint: UInt64
   ) {
-    var metadata = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
-    metadata.created = fingerprint
-    replies.set(bytes.span, reply, metadata)
+    replies.set(bytes.span, reply, KeyRecord.Metadata(payload: fingerprint))
     indexExpiry(ofKey: bytes.span)
   }
 
@@ -58,11 +61,11 @@ struct ReplyCache: Sendable {
   /// the later of the two expiries, because a copy of either attempt may still be in flight.
   mutating func reply(for key: OneShotKey, at time: ClusterTime) -> KeyRecord? {
     if let record = replies.find(key.bytes.span) { return record }
-    guard key.id.isStandalone, let indexedExpiry = expiries.find(key.indexBytes.span)?.modified,
-      indexedExpiry >= time.rawValue
+    guard key.id.isStandalone, let indexedExpiry = expiries.find(key.indexBytes.span)?.expiry,
+      indexedExpiry >= time
     else { return nil }
     var earlierKey = key
-    earlierKey.expiry = ClusterTime(indexedExpiry)
+    earlierKey.expiry = indexedExpiry
     guard let record = replies.find(earlierKey.bytes.span) else { return nil }
     guard key.expiry > earlierKey.expiry else { return record }
     let fingerprint = record.requestFingerprint
@@ -79,24 +82,23 @@ struct ReplyCache: Sendable {
   mutating func ambiguousReply(
     for key: OneShotKey,
     at time: ClusterTime
-  ) -> (reply: KeyRecord, user: UInt64)? {
+  ) -> (reply: KeyRecord, user: UserID)? {
     var otherKey = key
-    otherKey.user = 0
+    otherKey.user = .zero
     let isIndexed = key.id.isStandalone
-    if key.user != 0 {
-      if let record = reply(for: otherKey, at: time) { return (record, 0) }
+    if key.user != .zero {
+      if let record = reply(for: otherKey, at: time) { return (record, .zero) }
       if isIndexed { return nil }
     }
     let prefix = isIndexed ? otherKey.indexBytes : otherKey.bytes
     let end = KeyRange(prefix: prefix).end
-    let now = time.rawValue
     (isIndexed ? expiries : replies).visit(from: prefix.span, to: end) { record in
-      let isExpired = isIndexed && record.modified < now
+      let isExpired = isIndexed && record.expiry < time
       guard !isExpired, record.keyByteCount == prefix.count + 8 else { return true }
-      otherKey.user = record.key.load(at: prefix.count)
+      otherKey.user = UserID(record.key.load(at: prefix.count))
       return false
     }
-    return otherKey.user == 0 ? nil : reply(for: otherKey, at: time).map { ($0, otherKey.user) }
+    return otherKey.user == .zero ? nil : reply(for: otherKey, at: time).map { ($0, otherKey.user) }
   }
 
   /// Encodes a record of the cache without any stored values, which may have been deleted since.
@@ -116,19 +118,11 @@ struct ReplyCache: Sendable {
   /// Adds a key to the expiry index if its ID is standalone.
   private mutating func indexExpiry(ofKey key: borrowing Span<UInt8>) {
     guard key.count >= OneShotKey.baseByteCount, key[15] >> 7 == 1 else { return }
-    var bytes = key.extracting(...)
-    guard let expiry = try? bytes.read(UInt64.self).byteSwapped else { return }
-    let indexKey = bytes.extracting(...)
+    let expiry = Self.expiry(inKey: key)
+    let indexKey = key.extracting(droppingFirst: 8)
     let emptyValue: [UInt8] = []
-    let metadata = KeyRecord.Metadata(
-      modified: expiry,
-      created: 0,
-      version: 1,
-      lease: 0,
-      position: 0
-    )
-    guard (expiries.find(indexKey)?.modified ?? 0) <= expiry else { return }
-    expiries.set(indexKey, emptyValue.span, metadata)
+    guard (expiries.find(indexKey)?.expiry ?? .zero) <= expiry else { return }
+    expiries.set(indexKey, emptyValue.span, KeyRecord.Metadata(payload: expiry.rawValue))
   }
 
   /// Removes a reply and returns its size.
@@ -137,16 +131,16 @@ struct ReplyCache: Sendable {
     let byteCount = (replies.remove(key.span) ?? key.count) - key.count
     guard key[15] >> 7 == 1 else { return byteCount }
     let indexKey = Array(key[8...])
-    let expiry = UInt64(bigEndian: key.load(at: 0, as: UInt64.self).littleEndian)
-    if expiries.find(indexKey.span)?.modified == expiry { expiries.remove(indexKey.span) }
+    let expiry = Self.expiry(inKey: key.span)
+    if expiries.find(indexKey.span)?.expiry == expiry { expiries.remove(indexKey.span) }
     return byteCount
   }
 
   /// The earliest time at which a reply can be removed, or `nil` if the cache is empty.
-  var nextDeadline: UInt64? { oldestExpiry?.addingSaturating(1) }
+  var nextDeadline: ClusterTime? { oldestExpiry?.adding(nanoseconds: 1) }
 
-  private var oldestExpiry: UInt64? {
-    withOldestKey { UInt64(bigEndian: $0.load(at: 0, as: UInt64.self).littleEndian) }
+  private var oldestExpiry: ClusterTime? {
+    withOldestKey { Self.expiry(inKey: $0) }
   }
 
   private func withOldestKey<Result>(_ body: (borrowing Span<UInt8>) -> Result) -> Result? {
@@ -163,7 +157,7 @@ struct ReplyCache: Sendable {
   /// Removes up to `limit` replies that expired before `time`, oldest first.
   mutating func removeExpired(at time: ClusterTime, limit: Int, quotas: inout QuotaLedger) {
     for _ in 0..<limit {
-      guard oldestExpiry ?? .max < time.rawValue, let key = withOldestKey({ $0.copied() }) else {
+      guard oldestExpiry ?? .never < time, let key = withOldestKey({ $0.copied() }) else {
         return
       }
       quotas.chargeOneShot(-1, byteCount: remove(key), to: Self.user(inKey: key.span))
@@ -173,7 +167,10 @@ struct ReplyCache: Sendable {
 
 extension KeyRecord {
   /// The ``OneShotID/fingerprint`` of the request that a record in the reply cache belongs to.
-  var requestFingerprint: UInt64 { created }
+  var requestFingerprint: UInt64 { payload }
+
+  /// The expiry that a record in the reply cache's expiry index stores.
+  fileprivate var expiry: ClusterTime { ClusterTime(payload) }
 }
 
 extension Reply {

@@ -3,13 +3,13 @@ import RoostWire
 
 /// A client session, which tracks a deadline, cached replies, and lock requests.
 struct Session: SlotElement {
-  let id: UInt64
+  let id: SessionID
   /// The time to live, in nanoseconds.
   let ttl: UInt64
   let label: [UInt8]
   /// The ID of the user that opened and owns the session, or 0 if there is none.
-  let user: UInt64
-  var deadline: UInt64
+  let user: UserID
+  var deadline: ClusterTime
   /// Whether a node owns the session, in which case it can't hold locks or keys.
   var isNodeOwned = false
   /// The lowest sequence number whose reply the client hasn't acknowledged.
@@ -76,8 +76,11 @@ struct Session: SlotElement {
 }
 
 extension SlotTable<Session> {
+  /// Returns the session's slot, or `nil` if it is unknown.
+  func slot(of id: SessionID) -> UInt32? { slot(of: id.rawValue) }
+
   /// Returns the session's slot, or `nil` if it is unknown, closed, or expired as of `time`.
-  func liveSlot(of id: UInt64, at time: UInt64, isNodeOwned: Bool = false) -> UInt32? {
+  func liveSlot(of id: SessionID, at time: ClusterTime, isNodeOwned: Bool = false) -> UInt32? {
     guard let slot = slot(of: id) else { return nil }
     let isLive = withElement(slot) {
       !$0.isTerminating && $0.deadline > time && $0.isNodeOwned == isNodeOwned

@@ -23,11 +23,16 @@ package struct RestoreSummary: Equatable, Sendable {
   ///
   /// If clusters issue less than one per tick on average, the clock exceeds the values of every
   /// earlier cluster, including those that the backup can't know about.
-  fileprivate mutating func raise(_ counter: UInt64, to wallClock: UInt64) -> UInt64 {
+  fileprivate mutating func raise<Counter: WireNumber>(
+    _ counter: Counter,
+    to wallClock: UInt64
+  ) -> Counter {
     let ticks = ReplicatedState.counter(at: wallClock)
-    if counter < ticks, ticks <= ReplicatedState.maxInitialCounter { return ticks }
+    if counter.rawValue < ticks, ticks <= ReplicatedState.maxInitialCounter {
+      return Counter(ticks)
+    }
     unusableClock = wallClock
-    return counter.addingSaturating(ReplicatedState.counterJump)
+    return Counter(counter.rawValue.addingSaturating(ReplicatedState.counterJump))
   }
 }
 
@@ -73,7 +78,8 @@ extension ReplicatedState {
     summary.revisionBump = revisionBump
     let revision =
       revisionBump > 0
-      ? keyspace.revision + revisionBump : summary.raise(keyspace.revision, to: wallClock)
+      ? keyspace.revision.advanced(by: revisionBump)
+      : summary.raise(keyspace.revision, to: wallClock)
     locks.lastToken = summary.raise(locks.lastToken, to: wallClock)
     removeOrphanedKeys(&summary)
     // Removing the keys took revisions too.
@@ -81,8 +87,8 @@ extension ReplicatedState {
     peakUsage = PeakUsage()
     epoch += 1
     timers = TimerHeap()
-    restartLeases(at: time.rawValue)
-    restartLocks(at: time.rawValue)
+    restartLeases(at: time)
+    restartLocks(at: time)
     sessions = SlotTable(kind: 0, epoch: epoch)
     storedReplyBytes = 0
     outputHash = StateHash.mix(outputHash)
@@ -100,8 +106,8 @@ extension ReplicatedState {
   package mutating func finishImport(at wallClock: UInt64, revisionBump: UInt64) -> RestoreSummary {
     var summary = RestoreSummary()
     summary.revisionBump = revisionBump
-    if revisionBump > 0 { keyspace.skip(to: keyspace.revision + revisionBump) }
-    locks.lastToken = summary.raise(keyspace.revision, to: wallClock)
+    if revisionBump > 0 { keyspace.skip(to: keyspace.revision.advanced(by: revisionBump)) }
+    locks.lastToken = summary.raise(LockToken(keyspace.revision.rawValue), to: wallClock)
     return summary
   }
 
@@ -111,18 +117,18 @@ extension ReplicatedState {
   /// the restore's wall clock is unusable, because the restore otherwise derives them from it.
   package mutating func replaceLostEpoch(with estimate: UInt64) {
     epoch = min(estimate, Self.maxEpoch)
-    keyspace.restartHistory(at: max(keyspace.revision, epoch * Self.counterJump))
-    locks.lastToken = max(locks.lastToken, keyspace.revision)
+    keyspace.restartHistory(at: max(keyspace.revision, Revision(epoch * Self.counterJump)))
+    locks.lastToken = max(locks.lastToken, LockToken(keyspace.revision.rawValue))
     sessions.advance(toEpoch: epoch)
     leases.advance(toEpoch: epoch)
   }
 
   /// Returns the IDs that have keys attached to them but don't belong to a live lease.
-  func ownersWithoutLiveLease() -> [UInt64] {
-    var owners: [UInt64] = []
+  func ownersWithoutLiveLease() -> [LeaseNumber] {
+    var owners: [LeaseNumber] = []
     let start: [UInt8] = []
     keyspace.attachments.visit(from: start.span, to: nil) { record in
-      let owner = record.withKey { $0.load(at: 0, as: UInt64.self) }.byteSwapped
+      let owner = LeaseNumber(record.withKey { $0.load(at: 0, as: UInt64.self) }.byteSwapped)
       if owner != owners.last, liveLease(owner) == nil { owners.append(owner) }
       return true
     }
@@ -149,7 +155,7 @@ extension ReplicatedState {
     }
   }
 
-  private mutating func restartLeases(at now: UInt64) {
+  private mutating func restartLeases(at now: ClusterTime) {
     leases.advance(toEpoch: epoch)
     leases.resetGenerations()
     for slot in 0..<UInt32(leases.slots.slotCount) {
@@ -158,13 +164,13 @@ extension ReplicatedState {
         _ = leases.remove(slot)
         continue
       }
-      let deadline = now.addingSaturating(lease.ttl)
+      let deadline = now.adding(nanoseconds: lease.ttl)
       leases.update(slot) { $0.deadline = deadline }
       timers.insert(Timer(time: deadline, kind: .leaseExpiry, id: leases.slots.id(ofSlot: slot)))
     }
   }
 
-  private mutating func restartLocks(at now: UInt64) {
+  private mutating func restartLocks(at now: ClusterTime) {
     var table = LockTable(lastToken: locks.lastToken)
     table.bindings = locks.bindings
     for oldSlot in 0..<UInt32(locks.records.slotCount) {
@@ -172,7 +178,7 @@ extension ReplicatedState {
         continue
       }
       var delayedLock = LockRecord(name: lock.name, totalPermits: lock.totalPermits)
-      delayedLock.delayDeadline = now.addingSaturating(delay)
+      delayedLock.delayDeadline = now.adding(nanoseconds: delay)
       let slot = table.records.insert { _ in delayedLock }
       table.names.setSlot(slot, forKey: lock.name)
       let id = table.records.id(ofSlot: slot)
@@ -184,7 +190,7 @@ extension ReplicatedState {
   /// Returns the nanoseconds until the lock would be available if its holders had just renewed
   /// their sessions for the last time.
   private func delay(of lock: LockRecord) -> UInt64 {
-    var maxDelay = lock.delayDeadline - min(lock.delayDeadline, time.rawValue)
+    var maxDelay = lock.delayDeadline.nanoseconds(since: time)
     var entrySlot = lock.holders.first
     while let holder = locks.entries[entrySlot, orNone: LockTable.none] {
       if let request = locks.requests[holder.requestSlot], request.token > lock.revokedThrough {

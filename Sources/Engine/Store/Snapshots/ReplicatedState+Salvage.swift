@@ -57,15 +57,15 @@ extension ReplicatedState {
   ///
   /// This skips cluster time ahead, but doesn't expire leases or shorten lock delays.
   package mutating func expireOneShotRequests() {
-    let now = time.rawValue
+    let now = time
     let skip = limits.maxOneShotTTL.addingSaturating(1)
     for slot in 0..<UInt32(locks.records.slotCount) {
       _ = locks.records.update(slot) { lock in
         guard lock.delayDeadline > now else { return }
-        lock.delayDeadline = lock.delayDeadline.addingSaturating(skip)
+        lock.delayDeadline = lock.delayDeadline.adding(nanoseconds: skip)
       }
     }
-    time = ClusterTime(now.addingSaturating(skip))
+    time = now.adding(nanoseconds: skip)
     assumeRenewals(at: time)
   }
 
@@ -102,18 +102,27 @@ extension ReplicatedState {
   /// Creates a lease for each unknown ID that has keys attached, and returns how many it created.
   private mutating func recreateLostLeases() -> Int {
     let ids = ownersWithoutLiveLease().filter {
-      leases.slot(of: $0) == nil && sessions.slot(of: $0) == nil
+      leases.slot(of: $0) == nil && sessions.slot(of: $0.asSession) == nil
     }
     let ttl = StateLimits.maxTTL * 1_000_000
     for id in ids {
       // The cluster time may be unknown too. The restore sets the real deadline.
-      reinsert(LeaseRecord(id: id, ttl: ttl, owner: 0, isImplicit: false, user: 0, deadline: .max))
+      reinsert(
+        LeaseRecord(
+          id: id,
+          ttl: ttl,
+          owner: .zero,
+          isImplicit: false,
+          user: .zero,
+          deadline: .never
+        )
+      )
     }
     return ids.count
   }
 
   /// Whether only the owner has access, as after ``denyAccess()``.
-  package var isAccessDenied: Bool { isAuthEnabled && users.records.allSatisfy { $0.id == 0 } }
+  package var isAccessDenied: Bool { isAuthEnabled && users.records.allSatisfy { $0.id == .zero } }
 
   /// Removes all users and enables authentication, so that only the owner has access.
   package mutating func denyAccess() {
@@ -121,18 +130,17 @@ extension ReplicatedState {
     let leaseUsers = (0..<UInt32(leases.slots.slotCount)).lazy.compactMap { [leases] in
       leases[$0]?.user
     }
-    users.denyAccess(reservingIDsThrough: leaseUsers.max() ?? 0, at: appliedIndex.rawValue)
+    users.denyAccess(reservingIDsThrough: leaseUsers.max() ?? .zero, at: appliedIndex.rawValue)
     rebuildQuotas()
   }
 
   /// Renews every session and lease as of `time`, because lost entries may have renewed them.
   package mutating func assumeRenewals(at time: ClusterTime) {
-    let now = time.rawValue
     for slot in 0..<UInt32(sessions.slotCount) {
-      _ = sessions.update(slot) { $0.deadline = max($0.deadline, now.addingSaturating($0.ttl)) }
+      _ = sessions.update(slot) { $0.deadline = max($0.deadline, time.adding(nanoseconds: $0.ttl)) }
     }
     for slot in 0..<UInt32(leases.slots.slotCount) {
-      _ = leases.update(slot) { $0.deadline = max($0.deadline, now.addingSaturating($0.ttl)) }
+      _ = leases.update(slot) { $0.deadline = max($0.deadline, time.adding(nanoseconds: $0.ttl)) }
     }
   }
 
@@ -145,7 +153,7 @@ extension ReplicatedState {
     at index: LogIndex,
     time timestamp: ClusterTime
   ) -> Int {
-    let now = max(time, timestamp).rawValue
+    let now = max(time, timestamp)
     var rewritten: [UInt8] = []
     var offset = 0
     while let range = Self.nextRequest(in: payload, at: &offset) {
@@ -157,7 +165,7 @@ extension ReplicatedState {
         continue
       }
       let id = OneShotID(high: sequence.rawValue, low: session.rawValue).standalone
-      let expiry = ClusterTime(now.addingSaturating(limits.maxOneShotTTL))
+      let expiry = now.adding(nanoseconds: limits.maxOneShotTTL)
       let identity = RequestIdentity.oneShot(id, expiry: expiry)
       rewritten.append(prefixed: identity.encoded() + input.copied())
     }
@@ -174,9 +182,9 @@ extension ReplicatedState {
   private func isUsable(
     _ session: SessionID,
     by request: borrowing Span<UInt8>,
-    at now: UInt64
+    at now: ClusterTime
   ) -> Bool {
-    let id = session.rawValue & ~1
+    let id = session.tableID
     guard let slot = sessions.liveSlot(of: id, at: now, isNodeOwned: session.isNodeOwned) else {
       return false
     }

@@ -9,7 +9,8 @@ extension KeyRecord {
   func encodeForSnapshot(into output: inout [UInt8]) {
     let header = metadata
     for field in [
-      header.modified, header.created, header.version, header.lease, header.position,
+      header.modified.rawValue, header.created.rawValue, header.version, header.lease.rawValue,
+      header.position,
     ] {
       output.append(littleEndian: field)
     }
@@ -43,10 +44,10 @@ struct RecordImage {
     var end = Self.headerByteCount
     guard input.count >= end else { throw .truncated(needed: end, available: input.count) }
     metadata = KeyRecord.Metadata(
-      modified: input.load(at: 0),
-      created: input.load(at: 8),
+      modified: Revision(input.load(at: 0)),
+      created: Revision(input.load(at: 8)),
       version: input.load(at: 16),
-      lease: input.load(at: 24),
+      lease: LeaseNumber(input.load(at: 24)),
       position: input.load(at: 32)
     )
     key = end..<end + Int(input.load(at: 40, as: UInt16.self))
@@ -85,14 +86,14 @@ extension RecordTree {
 
 extension Timer: WireCodable {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    time = try input.read()
+    time = try ClusterTime(decoding: &input)
     guard let kind = Kind(rawValue: try input.read()) else { throw .invalid("timer") }
     self.kind = kind
     id = try input.read()
   }
 
   func encode(into output: inout [UInt8]) {
-    output.append(littleEndian: time)
+    time.encode(into: &output)
     output.append(kind.rawValue)
     output.append(littleEndian: id)
   }
@@ -100,56 +101,56 @@ extension Timer: WireCodable {
 
 extension Session: SnapshotElement {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    id = try input.read()
+    id = try SessionID(decoding: &input)
     ttl = try input.read()
     label = try input.readShortBytes("label", limit: CommandLimits.labelByteCount)
-    deadline = try input.read()
+    deadline = try ClusterTime(decoding: &input)
     firstIncomplete = try input.read()
     highestSequence = try input.read()
     isTerminating = try input.readFlag("closing flag")
     didExpire = try input.readFlag("expired flag")
     firstLockRequest = try input.read()
     replies = try StoredReplies(decoding: &input, limit: 16 << 20)
-    user = try input.read()
+    user = try UserID(decoding: &input)
     isNodeOwned = try input.readFlag("node-owned flag")
   }
 
   func encode(into output: inout [UInt8]) {
-    output.append(littleEndian: id)
+    id.encode(into: &output)
     output.append(littleEndian: ttl)
     output.append(short: label)
-    output.append(littleEndian: deadline)
+    deadline.encode(into: &output)
     output.append(littleEndian: firstIncomplete)
     output.append(littleEndian: highestSequence)
     output.append(isTerminating ? 1 : 0)
     output.append(didExpire ? 1 : 0)
     output.append(littleEndian: firstLockRequest)
     replies.encode(into: &output)
-    output.append(littleEndian: user)
+    user.encode(into: &output)
     output.append(isNodeOwned ? 1 : 0)
   }
 }
 
 extension LeaseRecord: SnapshotElement {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    id = try input.read()
+    id = try LeaseNumber(decoding: &input)
     ttl = try input.read()
-    owner = try input.read()
+    owner = try SessionID(decoding: &input)
     isImplicit = try input.readFlag("implicit lease flag")
-    deadline = try input.read()
+    deadline = try ClusterTime(decoding: &input)
     isTerminating = try input.readFlag("closing flag")
-    user = try input.read()
+    user = try UserID(decoding: &input)
     isImported = try input.readFlag("imported lease flag")
   }
 
   func encode(into output: inout [UInt8]) {
-    output.append(littleEndian: id)
+    id.encode(into: &output)
     output.append(littleEndian: ttl)
-    output.append(littleEndian: owner)
+    owner.encode(into: &output)
     output.append(isImplicit ? 1 : 0)
-    output.append(littleEndian: deadline)
+    deadline.encode(into: &output)
     output.append(isTerminating ? 1 : 0)
-    output.append(littleEndian: user)
+    user.encode(into: &output)
     output.append(isImported ? 1 : 0)
   }
 }
@@ -190,10 +191,10 @@ extension LockRecord: SnapshotElement {
     holders = try LockEntryList(decoding: &input)
     waiters = try LockEntryList(decoding: &input)
     multiLockWaiters = Int(try input.read(UInt32.self))
-    delayDeadline = try input.read()
-    revokedThrough = try input.read()
-    claimTimer = flags.contains(.hasClaimTimer) ? try input.read() : 0
-    delayUser = flags.contains(.hasDelayUser) ? try input.read(UInt64.self) : nil
+    delayDeadline = try ClusterTime(decoding: &input)
+    revokedThrough = try LockToken(decoding: &input)
+    claimTimer = flags.contains(.hasClaimTimer) ? try ClusterTime(decoding: &input) : .zero
+    delayUser = flags.contains(.hasDelayUser) ? try UserID(decoding: &input) : nil
   }
 
   func encode(into output: inout [UInt8]) {
@@ -202,48 +203,49 @@ extension LockRecord: SnapshotElement {
     output.append(littleEndian: usedPermits)
     var flags: Flags = []
     if isExclusive { flags.insert(.isExclusive) }
-    if claimTimer != 0 { flags.insert(.hasClaimTimer) }
+    if claimTimer != .zero { flags.insert(.hasClaimTimer) }
     if delayUser != nil { flags.insert(.hasDelayUser) }
     if isAdvanceDue { flags.insert(.isAdvanceDue) }
     output.append(flags.rawValue)
     holders.encode(into: &output)
     waiters.encode(into: &output)
     output.append(littleEndian: UInt32(multiLockWaiters))
-    output.append(littleEndian: delayDeadline)
-    output.append(littleEndian: revokedThrough)
-    if claimTimer != 0 { output.append(littleEndian: claimTimer) }
-    if let delayUser { output.append(littleEndian: delayUser) }
+    delayDeadline.encode(into: &output)
+    revokedThrough.encode(into: &output)
+    if claimTimer != .zero { claimTimer.encode(into: &output) }
+    delayUser?.encode(into: &output)
   }
 }
 
 extension LockRequest: SnapshotElement {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    session = try input.read()
+    session = try SessionID(decoding: &input)
     sessionSlot = try input.read()
     sequence = try input.read()
     owner = try input.read()
     lockDelay = try input.read()
-    token = try input.read()
-    startTime = try input.read()
-    deadline = try input.read()
+    token = try LockToken(decoding: &input)
+    startTime = try ClusterTime(decoding: &input)
+    deadline = try ClusterTime(decoding: &input)
     firstEntry = try input.read()
     entryCount = Int(try input.read(UInt32.self))
     nextInSession = try input.read()
     previousInSession = try input.read()
-    parent = try input.read()
+    parent = try LockToken(decoding: &input)
     hasDedicatedSession = try input.readFlag("dedicated session")
   }
 
   func encode(into output: inout [UInt8]) {
-    output.append(littleEndian: session)
+    session.encode(into: &output)
     output.append(littleEndian: sessionSlot)
-    for field in [sequence, owner, lockDelay, token, startTime, deadline] {
-      output.append(littleEndian: field)
-    }
+    for field in [sequence, owner, lockDelay] { output.append(littleEndian: field) }
+    token.encode(into: &output)
+    startTime.encode(into: &output)
+    deadline.encode(into: &output)
     for field in [firstEntry, UInt32(entryCount), nextInSession, previousInSession] {
       output.append(littleEndian: field)
     }
-    output.append(littleEndian: parent)
+    parent.encode(into: &output)
     output.append(hasDedicatedSession ? 1 : 0)
   }
 }

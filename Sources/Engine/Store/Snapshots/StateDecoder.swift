@@ -195,7 +195,7 @@ package struct StateDecoder: Sendable {
 extension ReplicatedState {
   init(restoring header: SnapshotHeader) {
     self.init(limits: header.limits, epoch: header.epoch)
-    time = ClusterTime(header.time)
+    time = header.time
     appliedIndex = LogIndex(header.appliedIndex)
     outputHash = header.transcript
     locks.lastToken = header.lastToken

@@ -246,7 +246,7 @@ package struct StateEncoder: Sendable {
   /// The newest version of a key is already in the records section, so only its key is written. A
   /// previous record that appears in an earlier change is written as that change's position.
   private func encode(_ change: KeyChange, isNewest: Bool, into body: inout [UInt8]) {
-    body.append(littleEndian: change.time)
+    change.time.encode(into: &body)
     let first = state.keyspace.changes.firstPosition
     let needsPrevious = change.previous.map { $0.position < first } ?? false
     body.append((isNewest ? 1 : 0) | (change.previous == nil ? 0 : 2) | (needsPrevious ? 4 : 0))
@@ -392,25 +392,25 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
 ///     40    ``PeakUsage``
 struct SnapshotHeader {
   var epoch: UInt64
-  var time: UInt64
+  var time: ClusterTime
   var appliedIndex: UInt64
   var transcript: UInt64
-  var revision: UInt64
-  var oldestRevision: UInt64
+  var revision: Revision
+  var oldestRevision: Revision
   var firstChange: UInt64
-  var lastToken: UInt64
+  var lastToken: LockToken
   /// The state's ``ReplicatedState/footprint``, which shows in advance whether it fits in memory.
   var footprint: UInt64
   var limits: StateLimits
   var level: LevelChange
-  var compactedRevision: UInt64
+  var compactedRevision: Revision
   var settings: ClusterSettings
   var holds: HistoryHolds
   var peakUsage: PeakUsage
 
   init(of state: ReplicatedState) {
     epoch = state.epoch
-    time = state.time.rawValue
+    time = state.time
     appliedIndex = state.appliedIndex.rawValue
     transcript = state.outputHash
     revision = state.keyspace.revision
@@ -430,14 +430,14 @@ struct SnapshotHeader {
 extension SnapshotHeader: WireCodable {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
     epoch = try input.read()
-    time = try input.read()
+    time = try ClusterTime(decoding: &input)
     appliedIndex = try input.read()
     transcript = try input.read()
-    revision = try input.read()
-    oldestRevision = try input.read()
-    compactedRevision = try input.read()
+    revision = try Revision(decoding: &input)
+    oldestRevision = try Revision(decoding: &input)
+    compactedRevision = try Revision(decoding: &input)
     firstChange = try input.read()
-    lastToken = try input.read()
+    lastToken = try LockToken(decoding: &input)
     footprint = try input.read()
     limits = try StateLimits(decoding: &input)
     level = try LevelChange(decoding: &input)
@@ -448,8 +448,8 @@ extension SnapshotHeader: WireCodable {
 
   func encode(into output: inout [UInt8]) {
     for field in [
-      epoch, time, appliedIndex, transcript, revision, oldestRevision, compactedRevision,
-      firstChange, lastToken, footprint,
+      epoch, time.rawValue, appliedIndex, transcript, revision.rawValue, oldestRevision.rawValue,
+      compactedRevision.rawValue, firstChange, lastToken.rawValue, footprint,
     ] {
       output.append(littleEndian: field)
     }

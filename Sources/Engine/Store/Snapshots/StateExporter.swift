@@ -11,7 +11,7 @@ package struct StateExporter: Sendable {
     case key(KeyValue, valueByteCount: Int)
     case endOfKeys
     /// A lease, or a session that has keys, with its TTL in nanoseconds or 0 if it has ended.
-    case lease(id: UInt64, ttl: UInt64)
+    case lease(id: LeaseNumber, ttl: UInt64)
     case endOfLeases
     /// A chunk that ``StateDecoder`` accepts.
     case stateChunk([UInt8])
@@ -68,7 +68,9 @@ package struct StateExporter: Sendable {
       } else if sorter.sortOne(&budget) {
         continue
       } else if let entry = sorter.takeFirst() {
-        guard let record = entry.record else { return .lease(id: entry.major, ttl: entry.minor) }
+        guard let record = entry.record else {
+          return .lease(id: LeaseNumber(entry.major), ttl: entry.minor)
+        }
         return item(for: record, &budget)
       } else if sorter.hasMoreBatches {
         sorter.beginNextBatch()
@@ -98,7 +100,10 @@ package struct StateExporter: Sendable {
     guard let record = found else { return false }
     budget.charge(keys: 1)
     if !record.isTombstone || record.modified == otherState.keyspace.revision {
-      sorter.add(.init(major: record.modified, minor: record.position, record: record), &budget)
+      sorter.add(
+        .init(major: record.modified.rawValue, minor: record.position, record: record),
+        &budget
+      )
     }
     return true
   }
@@ -113,13 +118,13 @@ package struct StateExporter: Sendable {
     if slot < leaseSlotCount {
       guard let lease = otherState.leases[UInt32(slot)] else { return true }
       let ttl = otherState.liveLease(lease.id) == nil ? 0 : lease.ttl
-      sorter.add(.init(major: lease.id, minor: ttl, record: nil), &budget)
+      sorter.add(.init(major: lease.id.rawValue, minor: ttl, record: nil), &budget)
     } else if let session = otherState.sessions[UInt32(slot - leaseSlotCount)] {
-      let start = MVCCStore.attachmentKey(session.id)
+      let start = MVCCStore.attachmentKey(session.id.asLease)
       budget.charge(keys: 4)
       if attachments.liveCount(from: start.span, to: KeyRange(prefix: start).end) > 0 {
         let ttl = session.isTerminating ? 0 : session.ttl
-        sorter.add(.init(major: session.id, minor: ttl, record: nil), &budget)
+        sorter.add(.init(major: session.id.rawValue, minor: ttl, record: nil), &budget)
       }
     }
     return true
@@ -134,9 +139,9 @@ package struct StateExporter: Sendable {
     let entry = KeyValue(
       key: record.key,
       value: value,
-      revisions: (Revision(record.created), Revision(record.modified)),
+      revisions: (record.created, record.modified),
       version: record.version,
-      lease: record.lease
+      lease: record.lease.rawValue
     )
     return .key(entry, valueByteCount: record.valueByteCount)
   }

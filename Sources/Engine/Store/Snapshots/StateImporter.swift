@@ -12,9 +12,9 @@ package struct StateImporter {
     let created: Revision
     let modified: Revision
     let number: UInt64
-    let lease: UInt64
+    let lease: LeaseNumber
 
-    package init(created: Revision, modified: Revision, number: UInt64, lease: UInt64) {
+    package init(created: Revision, modified: Revision, number: UInt64, lease: LeaseNumber) {
       self.created = created
       self.modified = modified
       self.number = number
@@ -26,7 +26,7 @@ package struct StateImporter {
   private let omitsValues: Bool
   private var nextPosition: UInt64 = 0
   /// The store's current revision, once the changes before it have been added.
-  private var lastRevision: UInt64?
+  private var lastRevision: Revision?
   /// Whether that revision deletes a key that was compacted away, which a watch couldn't report.
   private var isLastRevisionIncomplete = false
 
@@ -44,28 +44,35 @@ package struct StateImporter {
     return UInt64(byteCount + byteCount / 8 + 64 * state.keyspace.tree.count) + state.storageUsage
   }
 
-  package func hasLease(_ id: UInt64) -> Bool { state.leases.slot(of: id) != nil }
+  package func hasLease(_ id: LeaseNumber) -> Bool { state.leases.slot(of: id) != nil }
 
   /// Adds a lease with its full TTL, or returns `false` if its ID is taken or the table is full.
-  package mutating func addLease(_ id: UInt64, ttlMilliseconds: UInt64) -> Bool {
+  package mutating func addLease(_ id: LeaseNumber, ttlMilliseconds: UInt64) -> Bool {
     guard state.leases.hasCapacity, !hasLease(id) else { return false }
     let ttl = ttlMilliseconds.millisecondsAsNanoseconds
-    let deadline = state.time.rawValue.addingSaturating(ttl)
+    let deadline = state.time.adding(nanoseconds: ttl)
     let slot = state.leases.insert(customID: id, seed: 0) { id in
-      LeaseRecord(id: id, ttl: ttl, owner: 0, isImplicit: false, user: 0, deadline: deadline)
+      LeaseRecord(
+        id: id,
+        ttl: ttl,
+        owner: .zero,
+        isImplicit: false,
+        user: .zero,
+        deadline: deadline
+      )
     }
     state.leases.update(slot) { $0.isImported = true }
     let timer = Timer(time: deadline, kind: .leaseExpiry, id: state.leases.slots.id(ofSlot: slot))
     state.timers.insert(timer)
     // Members compare state hashes at bootstrap, and those wouldn't otherwise cover the leases.
-    state.outputHash = StateHash.mix(StateHash.mix(state.outputHash ^ id) ^ ttl)
+    state.outputHash = StateHash.mix(StateHash.mix(state.outputHash ^ id.rawValue) ^ ttl)
     return true
   }
 
   /// Adds a user that has no token, or returns `false` if the user table has no room for it.
   package mutating func addUser(_ name: [UInt8], rules: [UserRule]) -> Bool {
     let change = UserChange.set(name, rules)
-    do throws(Failure) { _ = try state.users.apply(change, by: .owner, at: 1, 0) } catch {
+    do throws(Failure) { _ = try state.users.apply(change, by: .owner, at: 1, .zero) } catch {
       return false
     }
     state.hash(change)
@@ -90,8 +97,8 @@ package struct StateImporter {
       return
     }
     let metadata = KeyRecord.Metadata(
-      modified: version.modified.rawValue,
-      created: version.created.rawValue,
+      modified: version.modified,
+      created: version.created,
       version: version.number,
       lease: version.lease,
       position: nextPosition
@@ -116,9 +123,9 @@ package struct StateImporter {
       state.keyspace.updateTotals(forRestored: record)
       return true
     }
-    lastRevision = revision.rawValue
-    state.keyspace.restartHistory(at: revision.rawValue - 1, position: nextPosition)
-    state.keyspace.begin(at: state.time.rawValue)
+    lastRevision = revision
+    state.keyspace.restartHistory(at: revision.previous, position: nextPosition)
+    state.keyspace.begin(at: state.time)
   }
 
   /// Returns the imported state.

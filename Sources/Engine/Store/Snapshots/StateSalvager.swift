@@ -24,7 +24,7 @@ package struct StateSalvager {
   private var hasReachedEnd = false
   private var isSkippingMachinePart = false
   private var lastKey: [UInt8]?
-  private var maxRevision = Revision.initial.rawValue
+  private var maxRevision = Revision.initial
   private var nextPosition: UInt64 = 0
   /// The leases that were found after a gap, whose slots are unknown.
   private var strayLeases: [LeaseRecord] = []
@@ -175,7 +175,7 @@ package struct StateSalvager {
     }
     guard sections.contains(.header) else { return }
     var state = ReplicatedState()
-    state.keyspace.restartHistory(at: .max)
+    state.keyspace.restartHistory(at: Revision(.max))
     state.level = state.level.with(machine: machine is OpaqueMachine ? 0 : machine.version)
     state.machine = machine
     decoder.header = SnapshotHeader(of: state)

@@ -9,7 +9,7 @@ extension WatchTable {
       let watch: UInt64
       let slot: Int
       /// The first revision that hasn't been fully delivered to this member.
-      var nextRevision: UInt64
+      var nextRevision: Revision
     }
 
     /// The maximum group size, which bounds the cost of notifying a group or marking it unsynced.
@@ -152,8 +152,8 @@ extension WatchTable.WatchGroup {
   /// Returns the IDs of the watches that need all of these revisions, and the members that start
   /// partway through them.
   mutating func advance(
-    from oldest: UInt64,
-    through revision: UInt64
+    from oldest: Revision,
+    through revision: Revision
   ) -> (watches: [UInt64], later: [Member]) {
     var watches: [UInt64] = []
     watches.reserveCapacity(members.count)
@@ -165,7 +165,7 @@ extension WatchTable.WatchGroup {
       } else if member.nextRevision <= revision {
         lateMembers.append(member)
       }
-      members[index].nextRevision = max(member.nextRevision, revision + 1)
+      members[index].nextRevision = max(member.nextRevision, revision.next)
     }
     return (watches, lateMembers)
   }

@@ -7,7 +7,7 @@ extension WatchTable {
   struct ChangeBatch {
     let positions: ArraySlice<UInt64>
     /// The last revision in the batch, which is complete unless `hasMore` is `true`.
-    let lastRevision: UInt64
+    let lastRevision: Revision
     var hasMore = false
     /// Whether other groups may receive the same changes next, so the encoding is worth caching.
     var isShared = false
@@ -41,8 +41,8 @@ extension WatchTable {
 
   /// A progress or cancellation event, which carries no changes.
   enum Notice {
-    case progress(lastRevision: UInt64)
-    case cancelled(UInt64, compactedBelow: Revision)
+    case progress(lastRevision: Revision)
+    case cancelled(Revision, compactedBelow: Revision)
   }
 
   /// Returns whether the credential still has permission to read the range.
@@ -127,7 +127,7 @@ extension WatchTable {
     case .cancelled(let revision, let oldestRevision):
       let event = WatchEvent(
         watches: recipients.watches,
-        revision: Revision(revision),
+        revision: revision,
         compactedBelow: oldestRevision
       )
       Event.watch(event).encode(into: &output.bytes)
@@ -150,14 +150,14 @@ extension [UInt8] {
   /// Appends the header of an `Event.watch` that doesn't cancel its watches.
   fileprivate mutating func appendHeader(
     of watches: [UInt64],
-    _ revision: UInt64,
+    _ revision: Revision,
     flags: UInt8,
     count: Int
   ) {
     append(16)
     append(littleEndian: UInt32(watches.count))
     append(littleEndian: watches)
-    append(littleEndian: revision)
+    append(littleEndian: revision.rawValue)
     append(flags)
     append(littleEndian: UInt64(0))
     append(littleEndian: UInt32(count))

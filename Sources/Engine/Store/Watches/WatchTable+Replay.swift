@@ -39,9 +39,9 @@ extension WatchTable {
   ) {
     let changes = state.keyspace.changes
     guard watcher.nextRevision > state.keyspace.oldestRevision else {
-      let oldestRevision = Revision(state.keyspace.oldestRevision + 1)
+      let oldestRevision = state.keyspace.oldestRevision.next
       send(
-        .cancelled(watcher.nextRevision - 1, compactedBelow: oldestRevision),
+        .cancelled(watcher.nextRevision.previous, compactedBelow: oldestRevision),
         to: Recipients(watcher),
         &output
       )
@@ -49,7 +49,7 @@ extension WatchTable {
     }
     guard canReceive(watcher.request.range, watcher.credential, state) else {
       send(
-        .cancelled(watcher.nextRevision - 1, compactedBelow: .zero),
+        .cancelled(watcher.nextRevision.previous, compactedBelow: .zero),
         to: Recipients(watcher),
         &output
       )
@@ -86,7 +86,7 @@ extension WatchTable {
     let maxMisses = waitingCount < minSharedScanCount ? .max : maxMissesPerReplay
     let end =
       watcher.hasPartialRevision
-      ? changes.position(ofRevision: watcher.nextRevision + 1) : changes.nextPosition
+      ? changes.position(ofRevision: watcher.nextRevision.next) : changes.nextPosition
     var lookahead = scan.lookahead(of: slot)
     var positions: [UInt64] = []
     var byteCount = 0
@@ -129,7 +129,7 @@ extension WatchTable {
     let isMidRevision =
       !isDone && position > changes.firstPosition
       && changes[position].revision == changes[position - 1].revision
-    let completeRevision = isDone ? state.keyspace.revision : changes[position].revision - 1
+    let completeRevision = isDone ? state.keyspace.revision : changes[position].revision.previous
     var hasPartialRevision =
       isMidRevision && watcher.hasPartialRevision
       && changes[position].revision == watcher.nextRevision
@@ -139,7 +139,7 @@ extension WatchTable {
       hasPartialRevision = true
       let batch = ChangeBatch(
         positions: matchingPositions[...],
-        lastRevision: completeRevision + 1,
+        lastRevision: completeRevision.next,
         hasMore: true
       )
       send(batch, to: Recipients(watcher), state, &output)
@@ -156,7 +156,7 @@ extension WatchTable {
       send(.progress(lastRevision: completeRevision), to: Recipients(watcher), &output)
     }
     updateWatcher(slot) { watcher in
-      watcher.nextRevision = max(watcher.nextRevision, completeRevision + 1)
+      watcher.nextRevision = max(watcher.nextRevision, completeRevision.next)
       watcher.position = position
       watcher.hasPartialRevision = hasPartialRevision
     }
@@ -195,7 +195,7 @@ extension WatchRequest {
 
 extension ChangeLog {
   /// Returns the position of the first retained change at or after `revision`.
-  func position(ofRevision revision: UInt64) -> UInt64 {
+  func position(ofRevision revision: Revision) -> UInt64 {
     var low = firstPosition
     var high = nextPosition
     while low < high {

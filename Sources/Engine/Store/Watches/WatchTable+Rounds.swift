@@ -11,7 +11,7 @@ extension WatchTable {
   struct Round: Sendable {
     let positions: Range<UInt64>
     /// The revision of the last change in ``positions``.
-    let revision: UInt64
+    let revision: Revision
     /// The groups to notify.
     ///
     /// `range` locates the group's matching changes in ``matchedPositions``. It is `nil` if the
@@ -22,7 +22,7 @@ extension WatchTable {
     var notifiedCount = 0
     /// The number of groups processed for each user ID, counted only while several users have
     /// watches and many later changes are waiting for the round.
-    var notifiedCountsByUser: [UInt64: Int] = [:]
+    var notifiedCountsByUser: [UserID: Int] = [:]
     /// The position of the change at which matching resumes.
     var scanPosition: UInt64
     var indexCursor: RangeIndex.Position?
@@ -75,7 +75,7 @@ extension WatchTable {
       guard isComplete else {
         pairs.removeSubrange(previousCount...)
         guard end == nextPosition else { break }
-        end = changes.position(ofRevision: revision + 1)
+        end = changes.position(ofRevision: revision.next)
         round = Round(positions: nextPosition..<end, revision: revision, scanPosition: nextPosition)
         return
       }
@@ -240,7 +240,7 @@ extension WatchTable {
   mutating func cancelUnauthorized(_ group: WatchGroup, _ output: inout WatchOutput) {
     for member in group.members {
       let recipients = Recipients([member.watch], of: group)
-      send(.cancelled(member.nextRevision - 1, compactedBelow: .zero), to: recipients, &output)
+      send(.cancelled(member.nextRevision.previous, compactedBelow: .zero), to: recipients, &output)
       cancel(WatcherID(connection: group.connection, watch: member.watch))
     }
   }

@@ -47,11 +47,11 @@ package struct WatchTable: Sendable {
     let request: WatchRequest
     /// The connection's credential, which belonged to `user` when the watch started.
     let credential: Credential
-    let user: UInt64
+    let user: UserID
     /// The first revision that hasn't been fully delivered.
     ///
     /// While the watcher is synced, its group holds the current value.
-    var nextRevision: UInt64
+    var nextRevision: Revision
     /// The change log position at which replay resumes while the watcher is unsynced.
     var position: UInt64
     /// The ID of the watcher's group, or `nil` if it is unsynced.
@@ -108,7 +108,7 @@ package struct WatchTable: Sendable {
   /// The groups of synced watchers.
   var groups = WatchGroupTable()
   /// The number of watches, keyed by user ID.
-  private(set) var watchCountsByUser: [UInt64: Int] = [:]
+  private(set) var watchCountsByUser: [UserID: Int] = [:]
   /// The state of each connection that has started a watch, keyed by connection ID.
   var connections: [UInt64: ConnectionState] = [:]
   /// A round-robin queue of the connections that are ready for replay.
@@ -134,7 +134,7 @@ package struct WatchTable: Sendable {
   /// The position of the first change that hasn't been delivered to synced watchers.
   var nextPosition: UInt64
   /// The latest revision that has been delivered to all synced watchers.
-  var revision: UInt64
+  var revision: Revision
   /// The round in progress, if it didn't finish in one call.
   var round: Round?
   /// Whether the last call left changes undelivered to synced watchers.
@@ -200,8 +200,8 @@ package struct WatchTable: Sendable {
       throw failure
     }
     // By default, start after the state's revision, which may be ahead of the delivered revision.
-    let defaultStart = max(revision, state.keyspace.revision) + 1
-    let start = request.start == .zero ? defaultStart : request.start.rawValue
+    let defaultStart = max(revision, state.keyspace.revision).next
+    let start = request.start == .zero ? defaultStart : request.start
     guard start >= state.keyspace.minWatchableRevision else {
       throw Failure(.compacted, detail: state.keyspace.minWatchableRevision)
     }
@@ -211,9 +211,9 @@ package struct WatchTable: Sendable {
     cancel(id)
     let user = state.userID(of: credential)
     try state.requireWatchQuota(for: credential, count: watchCountsByUser[user] ?? 0)
-    if user != 0 { watchCountsByUser[user, default: 0] += 1 }
+    if user != .zero { watchCountsByUser[user, default: 0] += 1 }
     // A watcher that joined in the middle of a round could miss some of that round's changes.
-    let isSynced = start > max(revision, round?.revision ?? 0) && !hasGap(state)
+    let isSynced = start > max(revision, round?.revision ?? .zero) && !hasGap(state)
     let watcher = Watcher(
       id: id,
       request: request,
@@ -232,7 +232,7 @@ package struct WatchTable: Sendable {
       scheduleReplay(slot, of: id.connection)
       joinScan(slot, state)
     }
-    return Revision(start)
+    return start
   }
 
   /// Cancels a watch so that it produces no more events.
@@ -271,7 +271,7 @@ package struct WatchTable: Sendable {
       var ids: [WatcherID] = []
       let start = connection.bigEndianBytes
       slots.visit(from: start.span, to: KeyRange(prefix: start).end) { record in
-        guard ids.count < max(steps / 10, 1), let id = watchers[Int(record.created)]?.id else {
+        guard ids.count < max(steps / 10, 1), let id = watchers[Int(record.payload)]?.id else {
           return false
         }
         ids.append(id)
@@ -383,7 +383,7 @@ package struct WatchTable: Sendable {
     guard round == nil, nextPosition == state.keyspace.changes.nextPosition,
       connections[connection]?.unsyncedSlots.isEmpty == true
     else { return nil }
-    return Revision(revision)
+    return revision
   }
 
   /// Starts sending progress notifications to the synced watchers that requested them.
@@ -404,7 +404,7 @@ package struct WatchTable: Sendable {
       steps -= 1
       guard let group = groups[groupID], group.request.wantsProgress, hasCapacity(group.connection)
       else { continue }
-      let watches = group.members.filter { $0.nextRevision <= revision + 1 }.map(\.watch)
+      let watches = group.members.filter { $0.nextRevision <= revision.next }.map(\.watch)
       guard !watches.isEmpty else { continue }
       steps -= 2 + watches.count / 64
       send(.progress(lastRevision: revision), to: Recipients(watches, of: group), &output)
@@ -445,7 +445,7 @@ package struct WatchTable: Sendable {
     for member in group.members {
       updateWatcher(member.slot) { watcher in
         watcher.group = nil
-        watcher.nextRevision = max(member.nextRevision, revision + 1)
+        watcher.nextRevision = max(member.nextRevision, revision.next)
         watcher.position = .max
       }
       scheduleReplay(member.slot, of: group.connection)
@@ -467,6 +467,6 @@ extension WatcherID {
 extension WatchRequest {
   /// Returns whether the watch starts after the state's next revision without allowing that.
   package func startsTooFarAhead(of state: ReplicatedState) -> Bool {
-    !allowsFutureStart && start.rawValue > state.keyspace.pendingRevision
+    !allowsFutureStart && start > state.keyspace.pendingRevision
   }
 }

@@ -104,11 +104,11 @@ final class LogRecorder {
 
   /// Lets time pass, with an empty entry for each timer and one at the end.
   func wait(milliseconds: UInt64) {
-    let end = time(after: milliseconds).rawValue
+    let end = time(after: milliseconds)
     while let timer = state.timers.first, timer.time < end {
-      _ = append([], at: ClusterTime(max(timer.time, state.time.rawValue)))
+      _ = append([], at: max(timer.time, state.time))
     }
-    _ = append([], at: ClusterTime(end))
+    _ = append([], at: end)
   }
 
   func nextIdentity(of sender: Sender) -> RequestIdentity {
@@ -134,9 +134,9 @@ final class LogRecorder {
     levelChange: LevelChange? = nil,
     at timestamp: ClusterTime? = nil
   ) -> Reply? {
-    let now = (timestamp ?? time(after: 1)).rawValue
+    let now = timestamp ?? time(after: 1)
     if let timer = state.timers.first, timer.time <= now { timers.insert(timer.kind) }
-    var entry = RecordedLog.Entry(index: state.appliedIndex.rawValue + 1, time: now)
+    var entry = RecordedLog.Entry(index: state.appliedIndex.rawValue + 1, time: now.rawValue)
     entry.levelChange = levelChange
     entry.batches = batches
     let output = entry.apply(to: &state)

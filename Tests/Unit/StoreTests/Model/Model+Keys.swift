@@ -509,10 +509,10 @@ extension Model {
         version.key.span,
         version.value.span,
         KeyRecord.Metadata(
-          modified: version.modified,
-          created: version.created,
+          modified: Revision(version.modified),
+          created: Revision(version.created),
           version: version.version,
-          lease: version.lease,
+          lease: LeaseNumber(version.lease),
           position: 0
         )
       )

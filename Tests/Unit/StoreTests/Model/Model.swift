@@ -137,7 +137,7 @@ struct Model {
     oldestRevision = state.oldestRevision.rawValue
     sessionIDs.epoch = state.epoch
     leaseIDs.epoch = state.epoch
-    lastToken = state.locks.lastToken
+    lastToken = state.locks.lastToken.rawValue
   }
 
   // MARK: Entries
