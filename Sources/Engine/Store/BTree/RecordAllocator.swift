@@ -338,7 +338,7 @@ import Synchronization
   ) {
     let byteCount = Int(unsafe segment.pointee.slotByteCount)
     guard byteCount <= Self.maxSlotByteCount else { return unsafe remove(segment) }
-    assertInvariant(unsafe Self.poison(start, byteCount), "poisoning cannot fail")
+    unsafe Self.poison(start, byteCount)
     freeSlotByteCount += byteCount
     guard unsafe !segment.pointee.isRetired else {
       unsafe segment.pointee.usedCount -= 1
@@ -367,9 +367,10 @@ import Synchronization
   }
 
   /// Overwrites a freed slot with a recognizable pattern to expose use-after-free in tests.
-  private static func poison(_ start: UnsafeMutableRawPointer, _ byteCount: Int) -> Bool {
+  private static func poison(_ start: UnsafeMutableRawPointer, _ byteCount: Int) {
+    #if INJECTED_BUGS || EXPENSIVE_CHECKS
     unsafe memset(start, 0xDB, byteCount)
-    return true
+    #endif
   }
 
   // MARK: Segments
@@ -506,10 +507,7 @@ import Synchronization
       guard makeFreeList(forClass: sizeClass) else { return deallocate(record) }
     }
     let start = unsafe UnsafeMutableRawPointer(mutating: record.start)
-    assertInvariant(
-      unsafe Self.poison(start, Self.byteCount(ofClass: sizeClass)),
-      "poisoning cannot fail"
-    )
+    unsafe Self.poison(start, Self.byteCount(ofClass: sizeClass))
     // SAFETY: `count` is less than the free list's capacity.
     unsafe freeLists[sizeClass].slots?[count] = start
     unsafe freeLists[sizeClass].count = count + 1
