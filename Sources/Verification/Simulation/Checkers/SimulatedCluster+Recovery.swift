@@ -126,8 +126,8 @@ extension SimulatedCluster {
     guard let applied, applied < committed, applied == impaired.status?.applied else { return }
     // One batch of entries can take this long to cross a saturated link. A member that is receiving
     // one is slow, and not stuck.
-    guard !network.isSaturated(toward: impaired.index) else { return }
-    checkNoWrites(through: impaired, since: start + duration / 2)
+    let stuckSince = max(start, impaired.lastSlowTransferTime)
+    checkNoWrites(through: impaired, since: stuckSince + duration / 2)
   }
 
   /// Checks that a member that applies nothing doesn't keep its clients' sessions alive.

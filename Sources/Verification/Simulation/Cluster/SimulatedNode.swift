@@ -46,6 +46,8 @@ final class SimulatedNode {
   var hasPower = true
   /// The time until which the process is suspended.
   var pausedUntil: UInt64 = 0
+  /// The last time at which a part of an append or a snapshot arrived over a saturated link.
+  var lastSlowTransferTime: UInt64 = 0
   /// A power failure scheduled to occur after a number of server steps.
   var pendingPowerLoss: (steps: Int, downtime: UInt64)?
   /// The wakeup delay under CPU contention, or `nil` to use the plan's delay.

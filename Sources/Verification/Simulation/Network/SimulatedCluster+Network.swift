@@ -1,5 +1,6 @@
 import RoostBase
 import RoostCodec
+import RoostRaft
 import RoostServer
 import RoostWire
 
@@ -230,6 +231,11 @@ extension SimulatedCluster {
       flow.clear()
       return notifyClosed(connection, to: flow.from)
     }
+    if network.isSaturated(from: flow.from, to: flow.to),
+      case .message(let message)? = flow.pendingChunks.first?.annotation, message.carriesData
+    {
+      nodes[flow.to].lastSlowTransferTime = now
+    }
     // A datagram must not arrive in the middle of a frame.
     if !plan.usesDatagrams { flow.splitFirstChunk(at: network.maxDeliveryByteCount(of: flow)) }
     for var chunk in flow.takeChunks(upTo: network.maxDeliveryByteCount(of: flow)) {
@@ -269,5 +275,16 @@ extension SimulatedCluster {
   private func notifyWriter(_ connection: SimulatedConnection, _ flow: Flow) {
     guard flow.from < plan.nodeCount else { return }
     post(.writable(connection), to: nodes[flow.from])
+  }
+}
+
+extension Message {
+  /// Whether the message has entries or a part of a snapshot.
+  fileprivate var carriesData: Bool {
+    switch body {
+    case .append(let request): !request.entries.isEmpty
+    case .snapshotChunk: true
+    default: false
+    }
   }
 }

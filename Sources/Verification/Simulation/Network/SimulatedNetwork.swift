@@ -63,11 +63,7 @@ struct SimulatedNetwork {
   /// Limits the bandwidth from some hosts to another one, and lifts any earlier such limit.
   mutating func saturate(_ host: Int, from others: Range<Int>) { saturatedLinks = (others, host) }
 
-  func isSaturated(toward host: Int) -> Bool {
-    saturatedLinks.to == host && !saturatedLinks.from.isEmpty
-  }
-
-  private func isSaturated(from: Int, to: Int) -> Bool {
+  func isSaturated(from: Int, to: Int) -> Bool {
     saturatedLinks.to == to && saturatedLinks.from.contains(from)
   }
 
