@@ -49,15 +49,28 @@ need_incident_tools() {
 need_deploy_tools() {
   need git openssl ip:iproute2 pgrep:procps ssh-keygen:openssh-client dpkg-shlibdeps:dpkg-dev \
     systemd-nspawn:systemd-container mmdebstrap chromium certutil:libnss3-tools faketime
-  need_unpacked etcd-server usr/bin/etcd
-  need_from_conda "$tools/kubernetes" kubernetes-server=1.34 kubernetes-client=1.34
-  ln -sf "$tools"/kubernetes/bin/kube* "$tools/bin"
   install_once "$tools/debian" mmdebstrap --quiet --variant=apt bookworm "$tools/debian" \
     --include=systemd-sysv,dbus,openssh-server,openssl,curl,cron,procps,man-db,prometheus
 }
 
 need_image_tools() {
-  need curl ip:iproute2 dpkg-shlibdeps:dpkg-dev mmdebstrap buildah podman crun slirp4netns chromium
+  need curl podman crun slirp4netns chromium
+  need_image_builder
+}
+
+need_kubelet_tools() {
+  need_image_builder
+  need openssl mkfs.ext4:e2fsprogs runc podman iptables
+  need_packages containernetworking-plugins netavark aardvark-dns
+  need_unpacked etcd-server usr/bin/etcd
+  need_unpacked containerd usr/bin/containerd
+  need_from_conda "$tools/kubernetes" kubernetes-{server,node,client}=1.34 coredns docker-compose=5
+  ln -sf "$tools"/containerd/usr/bin/* "$tools"/kubernetes/bin/{kube*,coredns,docker-compose} \
+    "$tools/bin"
+}
+
+need_image_builder() {
+  need ip:iproute2 dpkg-shlibdeps:dpkg-dev mmdebstrap buildah
   local base=$tools/debian-slim
   install_once "$base" mmdebstrap --quiet --variant=apt --dpkgopt='path-exclude=/usr/share/doc/*' \
     bookworm "$base/root.tar"

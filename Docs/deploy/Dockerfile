@@ -18,7 +18,7 @@ RUN dpkg-deb --extract /packages/roost_*_"$(dpkg --print-architecture)".deb /roo
 
 FROM debian:bookworm-slim
 RUN apt-get update \
- && apt-get install -y --no-install-recommends libssl3 libstdc++6 \
+ && apt-get install -y --no-install-recommends libssl3 libstdc++6 openssl \
  && rm -rf /var/lib/apt/lists/* \
  && install -d -o 7401 -g 7401 -m 0700 /data
 COPY --from=files /roost/usr /usr

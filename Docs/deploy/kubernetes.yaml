@@ -20,7 +20,7 @@ metadata:
   namespace: roost
 spec:
   serviceName: roost
-  # The membership is in the secret. Changing this number doesn't add or remove members.
+  # Changing this number doesn't add or remove members. The guide has the steps for that.
   replicas: 3
   # No pod is ready without a quorum, so the pods must not wait for each other.
   podManagementPolicy: Parallel
@@ -52,6 +52,11 @@ spec:
         - name: roost
           image: roost
           args: [--config, /etc/roost/roost.conf]
+          # `kvctl member add` connects to the new nodes, which require TLS.
+          env:
+            - { name: ROOST_TLS_CA, value: /etc/roost/ca.pem }
+            - { name: ROOST_TLS_CERTIFICATE, value: /etc/roost/node.pem }
+            - { name: ROOST_TLS_KEY, value: /etc/roost/node.key }
           ports:
             - { name: roost, containerPort: 7401 }
           # These two paths need no client certificate or token.

@@ -1,9 +1,5 @@
-"""Builds the image with Buildah, and runs the `docker run` command of CONTAINERS.md with Podman.
+"""Builds the image with Buildah, and runs the guide's `docker run` commands with Podman."""
 
-A minimal Debian system replaces both base images, and prebuilt programs replace the Swift build.
-"""
-
-import ctypes
 import json
 import os
 import re
@@ -16,15 +12,14 @@ import pytest
 
 from support.browser import expect, open_tab
 from support.node_processes import BIN, ROOT
-from support.prerequisites import require_installed
 
+from ..images import build, buildah, create_base_images, use_private_network, use_private_storage
 from ..machines import CGROUPS, eventually, isolated, run, step
 
 pytestmark = [pytest.mark.nightly, pytest.mark.root]
 
-DOCKERFILE = ROOT / "Docs/deploy/Dockerfile"
+GUIDE = ROOT / "Docs/operations/CONTAINERS.md"
 URL = "http://127.0.0.1:7401/"
-CLONE_NEWNET = 0x40000000
 
 # These settings let Podman run inside another container, without systemd or netfilter.
 CONTAINERS_CONF = """
@@ -38,51 +33,6 @@ cgroup_manager = "cgroupfs"
 events_logger = "file"
 runtime = "crun"
 """
-
-
-def use_private_storage():
-    """Hides this machine's images and containers, and changes to an empty directory."""
-    for path in ("/run", "/dev/shm", "/var/lib/containers"):
-        run("mount", "--mkdir", "-t", "tmpfs", "tmpfs", path)
-    run("mount", "-t", "cgroup2", "cgroup2", CGROUPS)
-    os.mkdir("/run/test")
-    os.chdir("/run/test")
-    Path("containers.conf").write_text(CONTAINERS_CONF)
-    os.environ.update(
-        CONTAINERS_CONF="/run/test/containers.conf",
-        STORAGE_DRIVER="overlay",
-        BUILDAH_ISOLATION="chroot",
-    )
-
-
-def buildah(*arguments):
-    return run("buildah", *arguments, stderr=None).stdout.strip()
-
-
-def build(context, tag, *options):
-    run(
-        "buildah",
-        "build",
-        "--pull-never",
-        "--layers",
-        "--network=host",
-        "-f",
-        DOCKERFILE,
-        "-t",
-        tag,
-        *options,
-        context,
-    )
-
-
-def create_base_images(archive):
-    tags = dict(re.findall(r"^FROM (\w+):(\S+)", DOCKERFILE.read_text(), re.M))
-    container = buildah("from", "scratch")
-    buildah("add", container, archive, "/")
-    buildah("commit", "--quiet", container, f"debian:{tags['debian']}")
-    buildah("copy", container, BIN / "kvd", BIN / "kvctl", "/prebuilt/")
-    buildah("config", "--env", "ROOST_BIN_DIR=/prebuilt", container)
-    buildah("commit", "--quiet", container, f"swift:{tags['swift']}")
 
 
 def mount(image):
@@ -144,12 +94,18 @@ def start_node(name, arguments):
     run("podman", "exec", name, "kvctl", "put", "greeting", "hello", "--timeout", "1m")
 
 
+def check_setup():
+    """Runs `kvctl setup` from the image, with the guide's shell function."""
+    [function] = re.findall(r"^kvctl\(\) \{.*?^\}$", GUIDE.read_text(), re.M | re.S)
+    script = f'docker() {{ podman "$@"; }}\n{function}\nkvctl setup --shared --no-save roost-0'
+    run("bash", "-euc", script, env=os.environ | {"IMAGE": "roost"})
+    assert Path("roost-setup/hosts/all/node.pem").is_file()
+
+
 def check_development_node():
-    # The build needed the real network, but the documented port may be in use there.
-    assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0
-    run("ip", "link", "set", "lo", "up")
-    page = (ROOT / "Docs/operations/CONTAINERS.md").read_text()
-    [command] = re.findall(r"^docker run (.*)", page.replace("\\\n", ""), re.M)
+    # The documented port may be in use on the real network.
+    use_private_network()
+    [command] = re.findall(r"^docker run (.*)", GUIDE.read_text().replace("\\\n", ""), re.M)
     arguments = shlex.split(command)
     start_node("documented", arguments)
     assert run("podman", "exec", "documented", "id", "-u").stdout.strip() == "7401"
@@ -181,9 +137,9 @@ def check_development_node():
     "buildah", "chromium", "crun", "curl", "ip", "podman", "slirp4netns", modules=["playwright"]
 )
 def test_image_builds_runs_and_merges():
-    archive = require_installed("debian-slim") / "root.tar"
-    use_private_storage()
-    create_base_images(archive)
+    run("mount", "-t", "cgroup2", "cgroup2", CGROUPS)
+    use_private_storage(CONTAINERS_CONF)
+    create_base_images()
     step("build the package from a checkout")
     packages = build_package()
     step("build the image from the checkout, and from the package")
@@ -193,5 +149,7 @@ def test_image_builds_runs_and_merges():
     check_documentation(mount("roost"))
     step("run a development node")
     check_development_node()
+    step("create certificates")
+    check_setup()
     step("merge two architectures")
     check_merge()

@@ -1,0 +1,1 @@
+"""Tests of CONTAINERS.md with real kubelets and real Docker Compose."""
