@@ -237,8 +237,8 @@ SECTIONS = {
         "Memory and restarts after a bulk load",
         "Each key is written once, which is the best case for memory. The table shows the resident "
         "memory of the largest node, 3 seconds after the last write. A restart is the time from "
-        "starting all nodes, after `kill -9`, until a write succeeds. **A Roost node needs "
-        "1.2 GiB to accept these keys,** because its "
+        "starting all nodes, after `kill -9`, until a write succeeds. **A Roost node should have "
+        "1.5 GiB for these keys,** because its "
         "[quota](../operations/STORAGE.md#manage-the-storage-quota) is 3/8 of its memory.",
         [
             Row(
