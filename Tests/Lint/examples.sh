@@ -68,10 +68,11 @@ kill_leaders_until_exit() {
   printf '%s leaders were killed\n' "$kills"
 }
 
-# use_dependency LINE: makes the examples depend on Roost through a line from the README.
+# use_dependency LINE: makes the examples depend on Roost through a line from the README. If the
+# line has a URL, it is redirected to the copy of this checkout.
 use_dependency() {
   [[ -n $1 ]] || fail "the README lacks a dependency line"
-  local manifest line=${1/<this repository>/file://$ROOST_HOME/roost}
+  local manifest line=${1/url: \"*\",/url: \"file://$ROOST_HOME/roost\",}
   manifest=$(<Docs/Examples/Package.swift)
   [[ $manifest == *"$local_dependency"* ]] || fail "Docs/Examples has no dependency to replace"
   printf '%s\n' "${manifest/"$local_dependency"/$line}" >"$ROOST_HOME/Examples/Package.swift"
@@ -84,12 +85,15 @@ swiftpm() {
     --security-path "$ROOST_HOME/security" "${@:2}" >"$ROOST_HOME/build.txt" 2>&1
 }
 
-# Like the repository, the copy has a main branch and no tags. It includes uncommitted changes.
+# The copy includes uncommitted changes. It has a main branch and the tag of the upcoming release, so
+# the README may depend on either a branch or a version.
 mkdir "$ROOST_HOME/roost" "$ROOST_HOME/Examples"
 cp -R Package.swift Sources Tests "$ROOST_HOME/roost"
 cp -R Docs/Examples/Sources "$ROOST_HOME/Examples"
 copy() { git -C "$ROOST_HOME/roost" -c user.name=CI -c user.email=ci@example.com "$@"; }
 { copy init -qb main && copy add -A && copy commit -qm copy; } || fail "could not commit a copy"
+version=$(sed -n 's/.* let release = "\([0-9.]*\).*/\1/p' Sources/Support/Base/Program.swift)
+copy tag "v$version" || fail "could not tag the copy"
 rm -rf .build/examples
 local_dependency='.package(name: "roost", path: "../..")'
 use_dependency "$(grep -om 1 '\.package(path: [^)]*)' README.md)"
