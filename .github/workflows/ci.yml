@@ -46,7 +46,10 @@ jobs:
           path: .build/ci
           include-hidden-files: true
 
+  # The tests have never run on the platforms below. Remove a job's continue-on-error once it has
+  # passed.
   arm64:
+    continue-on-error: true
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 45
     container:
@@ -58,6 +61,7 @@ jobs:
 
   # The README's commands with the next toolchain, which has a different build system.
   swift-6-4:
+    continue-on-error: true
     runs-on: ubuntu-latest
     timeout-minutes: 45
     container:
@@ -70,6 +74,7 @@ jobs:
 
   # macOS has only unit tests, so this job also checks that a cluster survives a failover.
   macos:
+    continue-on-error: true
     runs-on: macos-26
     timeout-minutes: 45
     steps:

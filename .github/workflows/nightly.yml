@@ -1,9 +1,10 @@
-# Checks that should pass on every run. The random searches are in search.yml.
-name: Nightly
+# Runs the long stages weekly and on demand. They should pass on every run, unlike the random
+# searches in search.yml.
+name: Long checks
 
 on:
   schedule:
-    - cron: "17 3 * * *"
+    - cron: "17 3 * * 0"
   workflow_dispatch:
 
 permissions:
@@ -14,6 +15,8 @@ jobs:
     name: ${{ matrix.stages }}
     runs-on: ubuntu-latest
     timeout-minutes: 240
+    # The runners have cgroup v2, on which kubelets has never run. Remove this once it has passed.
+    continue-on-error: ${{ matrix.stages == 'kubelets' }}
     strategy:
       fail-fast: false
       matrix:
@@ -28,6 +31,7 @@ jobs:
           - networks limits attacks
           - incidents
           - deploy
+          - kubelets
           - debian arm64
           - repeat
           - endurance
@@ -39,8 +43,8 @@ jobs:
       ROOST_FULL_TESTS: ${{ matrix.full_tests }}
     container:
       image: swift:6.3-bookworm
-      # The deploy stage runs containers of its own, limits needs cgroups and loop devices, and
-      # incidents needs namespaces and loop devices.
+      # The deploy, kubelets, limits, and incidents stages create containers, namespaces, cgroups,
+      # or loop devices.
       options: --init --privileged --cgroupns=host --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5

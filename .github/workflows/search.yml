@@ -3,7 +3,7 @@ name: Random searches
 
 on:
   schedule:
-    - cron: "47 3 * * *"
+    - cron: "47 3 * * 0"
   workflow_dispatch:
 
 permissions:
