@@ -2,6 +2,7 @@
 
 import ast
 import inspect
+import re
 import sys
 from pathlib import Path
 
@@ -70,6 +71,14 @@ def test_api_is_frozen():
     assert not problems, "\n".join(problems)
 
 
+def test_readme_links_have_form_that_release_process_rewrites_for_pypi():
+    links = re.findall(r"\]\(([^)#]+)", (PROJECT / "README.md").read_text())
+    assert links
+    for link in links:
+        is_in_repository = link.startswith("../../../") and (PROJECT / link).is_file()
+        assert is_in_repository or link.startswith("https://"), link
+
+
 def modules(package):
     return {path.relative_to(package): path.read_text() for path in package.rglob("*.py")}
 
@@ -90,4 +99,6 @@ def test_installed_package_is_complete_and_works(limited_access, tmp_path):
     assert version == roost.__version__
     assert package.is_relative_to(tmp_path / "venv")
     assert (package / "py.typed").exists()
+    [license_file] = package.parent.glob("roost_kv-*.dist-info/licenses/LICENSE")
+    assert license_file.read_text() == (ROOT / "LICENSE").read_text()
     assert modules(package) == modules(PROJECT / "roost")
