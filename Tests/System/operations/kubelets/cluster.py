@@ -146,8 +146,8 @@ class Cluster:
     def provision_volumes(self):
         """Gives each claim a new ext4 file system, as a cloud's storage driver would."""
         while True:
-            claims = json.loads(self.kubectl("get", "pvc", "--all-namespaces", "-o", "json").stdout)
-            for claim in claims["items"]:
+            listing = self.kubectl("get", "pvc", "-A", "-o", "json", check=False, stderr=None)
+            for claim in [] if listing.returncode else json.loads(listing.stdout)["items"]:
                 path = self.volumes / claim["metadata"]["uid"]
                 if not path.exists():
                     self.create_volume(path, claim)

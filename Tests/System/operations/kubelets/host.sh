@@ -3,7 +3,8 @@
 #
 # The command gets new cgroups, which it sees as the root, and its own mounts, processes, and host
 # name. It keeps the caller's network. When it ends, its processes are killed and the cgroups are
-# removed. The script can be nested.
+# removed. Send signals to the whole process group. After SIGKILL, empty cgroups remain. The script
+# can be nested.
 set -euo pipefail
 
 has_cgroup_v2() { [[ -e /sys/fs/cgroup/cgroup.controllers ]]; }

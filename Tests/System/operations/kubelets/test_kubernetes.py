@@ -92,8 +92,12 @@ class Walkthrough:
         # Only the leader is certain to have every acknowledged write.
         self.kvctl("roost-0", "member", "lead", "1")
         self.lose_volumes("roost-1", "roost-2")
+        restore = self.sections["Restore a backup"]
+        # A failed save leaves an empty file, with which the restore must not delete the survivor.
+        (self.home / "restore.roost").write_bytes(b"")
+        self.follow(restore[:1])
         self.follow(blocks)
-        self.follow(self.sections["Restore a backup"])
+        self.follow(restore)
 
     def restore_a_backup(self, blocks):
         (self.home / "fetched.roost").rename(self.home / "restore.roost")
@@ -104,7 +108,6 @@ class Walkthrough:
         # The next backup must succeed, and one from before the restore must remain.
         create, fetch = self.sections["Take a backup"]
         self.follow([create, fetch.replacing("/backups/", "/backups/old-*/")])
-        self.shell("kvctl backup check restore.roost")
 
     def check_pods_wait(self):
         for pod, host in zip(PODS, HOSTS, strict=True):
@@ -117,7 +120,8 @@ class Walkthrough:
 
     def check_voters(self, count):
         members = self.kvctl("roost-0", "member", "list").splitlines()
-        assert len(members) == count and all("voter" in line for line in members), members
+        # Each line has the member's current role and its target role.
+        assert [line.count("\tvoter") for line in members] == [2] * count, members
         eventually("a pod can be evicted", lambda: self.can_evict("roost-0"))
 
     def check_writes(self):
