@@ -262,7 +262,7 @@ package final class Journal {
       if let ticket = group.ticket { events.append(.persisted(ticket: ticket)) }
       durableSegment = group.segment
       scrubber.lastGroups[group.segment] = group.number
-      if group.segment > markers.last ?? 1 { markLastSegment(group.segment) }
+      markLastSegment()
       if isRepairing, group.isLogComplete { finishRepair() }
     }
   }

@@ -38,6 +38,7 @@ extension ScriptedJournal {
       let prefix = line.words.dropFirst(2).joined(separator: " ")
       disk.fault = (prefix, reason, Int32(line["errno"] ?? 0))
       disk.faultDelay = Int(line["after"] ?? 0)
+      disk.faultCount = Int(line["times"] ?? 1)
     default: return false
     }
     return true

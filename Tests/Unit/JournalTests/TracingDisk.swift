@@ -14,6 +14,8 @@ final class TracingDisk: Disk {
   var fault: (prefix: String, reason: DiskError.Reason, code: Int32)?
   /// The number of matching operations that succeed before `fault` is injected.
   var faultDelay = 0
+  /// The number of matching operations that `fault` is injected into.
+  var faultCount = 1
   /// The size and free space to report instead of those of `files`.
   var reportedSpace: DiskSpace?
   private var jobs: [(name: String, run: (TracingDisk) -> DiskCompletion)] = []
@@ -108,7 +110,8 @@ final class TracingDisk: Disk {
       faultDelay -= 1
       return
     }
-    self.fault = nil
+    faultCount -= 1
+    if faultCount <= 0 { self.fault = nil }
     trace.append("FAILS")
     throw DiskError(operation: "do", file: description, reason: fault.reason, code: fault.code)
   }

@@ -27,8 +27,8 @@ struct BackgroundJobs {
     case load(StoredSnapshot)
     /// Running a caller-supplied job.
     case external
-    /// Replacing the marker file that names the last segment.
-    case marker(previous: [UInt64])
+    /// Replacing the marker file that names the last segment, which leaves the given markers.
+    case marker([UInt64])
     /// Checking that files exist and haven't been truncated or replaced.
     case stat
     /// Verifying the contents of a file.
@@ -54,6 +54,12 @@ struct BackgroundJobs {
   func isReceiving(_ descriptor: SnapshotDescriptor) -> Bool {
     purposes.values.contains { purpose in
       if case .receive(descriptor, _) = purpose { true } else { false }
+    }
+  }
+
+  var isWritingMarker: Bool {
+    purposes.values.contains { purpose in
+      if case .marker = purpose { true } else { false }
     }
   }
 
@@ -123,15 +129,15 @@ extension Journal {
     )
   }
 
-  /// Creates a marker file for a segment that is in use, so that recovery can tell if the segment
+  /// Creates a marker file for the newest durable segment, so that recovery can tell if the segment
   /// goes missing.
-  func markLastSegment(_ number: UInt64) {
+  func markLastSegment() {
+    guard durableSegment > markers.last ?? 1, !backgroundJobs.isWritingMarker else { return }
     var operations: [DiskOperation] = [
-      .write(FileName.marker(number), offset: 0, bytes: []), .syncDirectory,
+      .write(FileName.marker(durableSegment), offset: 0, bytes: []), .syncDirectory,
     ]
     operations += markers.map { .remove(FileName.marker($0)) }
-    disk.submit(OperationList(operations), id: backgroundJobs.start(.marker(previous: markers)))
-    markers = [number]
+    disk.submit(OperationList(operations), id: backgroundJobs.start(.marker([durableSegment])))
   }
 
   /// Retries preparing the spare segment after the disk ran out of space.
@@ -193,13 +199,14 @@ extension Journal {
       didReceive(descriptor, completion.error)
     case .install(let snapshot):
       didInstall(snapshot, completion.error)
-    case .marker(let previous):
-      // If the disk is full, the next log write retries the marker.
-      guard completion.error?.reason != .noSpace else {
-        markers = previous
-        return
+    case .marker(let numbers):
+      if let error = completion.error {
+        // If the disk is full, the next log write retries the marker.
+        if error.reason != .noSpace { failure = failure ?? error }
+      } else {
+        markers = numbers
+        markLastSegment()
       }
-      failure = failure ?? completion.error
     case .read: didRead(completion)
     case .stat: didStat(completion)
     case .verify: didVerify(completion)

@@ -84,7 +84,7 @@ extension Journal {
         let work = OperationList([
           .remove(name), .write(name, offset: 0, bytes: []), .syncDirectory,
         ])
-        disk.submit(work, id: backgroundJobs.start(.marker(previous: markers)))
+        disk.submit(work, id: backgroundJobs.start(.marker(markers)))
       default: break
       }
     }
