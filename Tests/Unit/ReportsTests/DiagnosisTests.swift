@@ -149,7 +149,8 @@ import Testing
   @Test func diagnosesEveryDocumentedFailure() throws {
     let page = repositoryRoot.appendingPathComponent("Docs/reference/FAILURES.md")
     let rows = try String(contentsOf: page, encoding: .utf8).split(separator: "\n")
-      .drop { !$0.hasPrefix("| Failure |") }.prefix { $0.hasPrefix("|") }.dropFirst(2)
+      .drop { $0 != "## Failure modes" }.dropFirst().prefix { !$0.hasPrefix("## ") }
+      .filter { $0.hasPrefix("|") && !$0.hasPrefix("| Failure |") && !$0.hasPrefix("| --- |") }
     let names = rows.map { String($0.dropFirst(2).prefix { $0 != "|" }.dropLast()) }
     #expect(Set(names) == Self.failuresWithoutOwnProblem.union(Self.failures.keys))
     for (name, (diagnosis, code, action)) in Self.failures {
