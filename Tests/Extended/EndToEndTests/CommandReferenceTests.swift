@@ -3,15 +3,12 @@ import TestSupport
 import Foundation
 import Testing
 
-/// Checks that the generated section of Docs/reference/KVCTL.md matches `kvctl help`.
+/// Checks that the generated sections of KVCTL.md and KVD.md match the programs' help.
 ///
-/// Set `ROOST_REWRITE=1` to regenerate it.
+/// Set `ROOST_REWRITE=1` to regenerate them.
 @Suite struct CommandReferenceTests {
   private static let marker =
     "<!-- Everything below is generated. Docs/CONTRIBUTING.md says how to update it. -->\n"
-  private static let url =
-    repositoryRoot
-    .appendingPathComponent("Docs/reference/KVCTL.md")
 
   /// Returns the command names in the output of `kvctl help`, which lists one per indented line.
   private static func commandNames(in help: String) -> [String] {
@@ -33,13 +30,22 @@ import Testing
       #expect(maxWidth <= 80, "help for \(name) exceeds 80 columns")
       text += "\n## \(name)\n\n```text\n\(commandHelp.output)```\n"
     }
-    let page = try String(contentsOf: Self.url, encoding: .utf8)
-    let preamble = try #require(page.components(separatedBy: Self.marker).first)
-    let expected = preamble + Self.marker + "\n" + text
+    try Self.expect(text, in: "KVCTL.md")
+    let nodeHelp = try TestProcess.run(Servers.binaryDirectory + "/kvd", ["--help"]).output
+    #expect(nodeHelp.hasPrefix("usage: kvd"), "\(nodeHelp)")
+    try Self.expect("```text\n\(nodeHelp)```\n", in: "KVD.md")
+  }
+
+  /// Compares the generated section of a reference page with `text`, or rewrites it.
+  private static func expect(_ text: String, in name: String) throws {
+    let url = repositoryRoot.appendingPathComponent("Docs/reference/" + name)
+    let page = try String(contentsOf: url, encoding: .utf8)
+    let preamble = try #require(page.components(separatedBy: marker).first)
+    let expected = preamble + marker + "\n" + text
     if ProcessInfo.processInfo.environment["ROOST_REWRITE"] != nil {
-      try expected.write(to: Self.url, atomically: true, encoding: .utf8)
+      try expected.write(to: url, atomically: true, encoding: .utf8)
     } else {
-      #expect(page == expected, "KVCTL.md is out of date; rerun with ROOST_REWRITE=1")
+      #expect(page == expected, "\(name) is out of date; rerun with ROOST_REWRITE=1")
     }
   }
 }
