@@ -48,7 +48,7 @@ import Testing
     let paths = try FileManager.default.subpathsOfDirectory(atPath: docs.path)
       .filter { $0.hasSuffix(".md") && !$0.contains(".build/") }
       .map { "Docs/" + $0 }
-    return try (["README.md"] + paths.sorted()).map { try Page($0) }
+    return try (["README.md", "Sources/Clients/Python/README.md"] + paths.sorted()).map(Page.init)
   }
 
   @Test func relativeLinksAndAnchorsResolve() throws {
@@ -77,6 +77,21 @@ import Testing
       }
     }
     #expect(count > 20, "expected to find links to check")
+  }
+
+  @Test func pagesNamedInMessagesAndAlertsExist() throws {
+    let others = ["Docs/deploy/alerts.yml", "Sources/Frontends/CAssets/Assets/openapi.json"]
+    let files = try SourceFile.all(in: "Sources") + others.map(SourceFile.init)
+    let links = files.filter { $0.contains("Docs/") }.flatMap { file in
+      file.text.matches(of: #/(Docs/[\w/]+\.md)(?:#([\w-]+))?/#).map { (file.path, $0.output) }
+    }
+    for (source, (link, path, anchor)) in links {
+      let anchors = try? Page(String(path)).anchors
+      #expect(anchors != nil, "\(source): page not found: \(link)")
+      guard let anchors, let anchor else { continue }
+      #expect(anchors.contains(String(anchor)), "\(source): unknown anchor \(link)")
+    }
+    #expect(links.count > 20, "expected to find links to check")
   }
 
   @Test func proseStaysWithinColumnLimit() throws {
