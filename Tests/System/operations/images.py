@@ -14,6 +14,7 @@ from support.prerequisites import require_installed
 from .machines import PATH, run
 
 DOCKERFILE = ROOT / "Docs/deploy/Dockerfile"
+BUILD = ["buildah", "build", "--pull-never", "--layers", "--network=host"]
 CLONE_NEWNET = 0x40000000
 
 
@@ -42,19 +43,7 @@ def buildah(*arguments):
 
 
 def build(context, tag, *options):
-    run(
-        "buildah",
-        "build",
-        "--pull-never",
-        "--layers",
-        "--network=host",
-        "-f",
-        DOCKERFILE,
-        "-t",
-        tag,
-        *options,
-        context,
-    )
+    run(*BUILD, "-f", DOCKERFILE, "-t", tag, *options, context)
 
 
 def create_base_images():

@@ -89,7 +89,9 @@ def test_installed_package_is_complete_and_works(limited_access, tmp_path):
     pip, python = [sys.executable, "-m", "pip"], tmp_path / "venv/bin/python"
     # The build uses the pinned backend, so nothing is downloaded.
     offline = ["--no-index", "--no-build-isolation", "--check-build-dependencies"]
-    run(*pip, "wheel", *offline, "--wheel-dir", tmp_path, PROJECT)
+    page = (ROOT / "Docs/operations/INSTALL.md").read_text()
+    [source] = re.findall(r"^pip install (\./\S+)$", page, re.M)
+    run(*pip, "wheel", *offline, "--wheel-dir", tmp_path, source, cwd=ROOT)
     run(sys.executable, "-m", "venv", "--without-pip", tmp_path / "venv")
     run(*pip, "--python", python, "install", "--no-index", *tmp_path.glob("*.whl"))
 

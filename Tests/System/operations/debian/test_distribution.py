@@ -7,6 +7,7 @@ import pytest
 
 from support.node_processes import BIN, ROOT
 
+from ..deploy.guide import read_sections
 from ..machines import PATH, Container, Network, isolated, run, step
 
 pytestmark = [pytest.mark.nightly, pytest.mark.root]
@@ -45,7 +46,6 @@ SECURE_CLUSTER = """
 """
 
 SERVICE = """
-    apt-get install -y ./roost_*.deb
     kvctl setup workstation
     cp roost-setup/hosts/workstation/* /etc/roost/
     systemctl enable --now roost
@@ -108,7 +108,9 @@ def test_new_user_builds_tests_and_installs_on_debian_13():
 
         step("The Debian package")
         environment = {"PATH": PATH, "ROOST_BIN_DIR": BIN, "DPKG_DEB_COMPRESSOR_TYPE": "none"}
-        run(ROOT / ".ci/package-deb.sh", workstation.path("/root"), env=environment)
+        environment["HOME"] = workstation.path("/root")
+        build, install = read_sections("INSTALL.md")["Debian package"]
+        run("bash", "-ec", build.script, cwd=ROOT, env=environment)
         workstation.install("dbus systemd-sysv")
         workstation.boot()
-        workstation.shell(SERVICE)
+        workstation.shell(install.script + SERVICE)

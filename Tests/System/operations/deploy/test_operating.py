@@ -28,6 +28,14 @@ COMMAND_LIMITS = {
 }
 
 
+def read_guide():
+    """Returns the guide's sections. The first one links to INSTALL.md for building the package."""
+    sections = read_sections("OPERATING.md")
+    build, _ = read_sections("INSTALL.md")["Debian package"]
+    sections["Install the package"].insert(0, build)
+    return sections
+
+
 class Walkthrough:
     """Has a method for each section, which stages its failure, runs it, and checks the result."""
 
@@ -392,7 +400,7 @@ class Walkthrough:
 @pytest.mark.parametrize("procedure", COMMAND_LIMITS)
 def test_procedure_takes_few_commands(procedure):
     limit, titles = COMMAND_LIMITS[procedure]
-    sections = read_sections("OPERATING.md")
+    sections = read_guide()
     assert sum(block.count_commands() for title in titles for block in sections[title]) <= limit
 
 
@@ -401,7 +409,7 @@ def test_procedure_takes_few_commands(procedure):
     "certutil", "chromium", "dpkg-shlibdeps", "faketime", "ssh-keygen", modules=["playwright"]
 )
 def test_operating_guide():
-    sections = read_sections("OPERATING.md")
+    sections = read_guide()
     assert list(sections)[-1] == "Grow to five nodes"
     with Network("debian", ["admin", *INITIAL_HOSTS, *ADDED_HOSTS, "vault"]) as network:
         walkthrough = Walkthrough(network, sections)

@@ -1,4 +1,4 @@
-"""Builds the image with Buildah, and runs the guide's `docker run` commands with Podman."""
+"""Builds the image with Buildah, and runs the documented `docker run` commands with Podman."""
 
 import json
 import os
@@ -13,7 +13,15 @@ import pytest
 from support.browser import expect, open_tab
 from support.node_processes import BIN, ROOT
 
-from ..images import build, buildah, create_base_images, use_private_network, use_private_storage
+from ..deploy.guide import read_sections
+from ..images import (
+    BUILD,
+    build,
+    buildah,
+    create_base_images,
+    use_private_network,
+    use_private_storage,
+)
 from ..machines import CGROUPS, eventually, isolated, run, step
 
 pytestmark = [pytest.mark.nightly, pytest.mark.root]
@@ -33,6 +41,13 @@ cgroup_manager = "cgroupfs"
 events_logger = "file"
 runtime = "crun"
 """
+
+
+def documented_arguments(subcommand):
+    """Returns the arguments of a `docker` command on the installation page."""
+    script = "".join(block.script for block in read_sections("INSTALL.md")["Container image"])
+    [command] = re.findall(rf"^docker {subcommand} (.*)", script.replace("\\\n", ""), re.M)
+    return shlex.split(command)
 
 
 def mount(image):
@@ -105,8 +120,7 @@ def check_setup():
 def check_development_node():
     # The documented port may be in use on the real network.
     use_private_network()
-    [command] = re.findall(r"^docker run (.*)", GUIDE.read_text().replace("\\\n", ""), re.M)
-    arguments = shlex.split(command)
+    arguments = documented_arguments("run")
     start_node("documented", arguments)
     assert run("podman", "exec", "documented", "id", "-u").stdout.strip() == "7401"
     eventually(
@@ -143,8 +157,8 @@ def test_image_builds_runs_and_merges():
     step("build the package from a checkout")
     packages = build_package()
     step("build the image from the checkout, and from the package")
-    build("checkout", "from-checkout")
-    check_documentation(mount("from-checkout"))
+    run(*BUILD, *documented_arguments("build"), cwd="checkout")
+    check_documentation(mount("roost"))
     build(packages, "roost", "--build-arg", "SOURCE=release")
     check_documentation(mount("roost"))
     step("run a development node")

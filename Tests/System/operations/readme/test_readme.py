@@ -1,4 +1,4 @@
-"""Runs the commands of the README and the introduction, and checks their output and cleanup.
+"""Runs the README, the introduction, and the installation from source, and checks their output.
 
 The pages run as they do for a new user, who has no release build. These tests therefore build the
 checkout and hide the link .build/release, which nothing else may use meanwhile.
@@ -6,6 +6,7 @@ checkout and hide the link .build/release, which nothing else may use meanwhile.
 
 import os
 import re
+import shlex
 import socket
 import subprocess
 import tempfile
@@ -17,6 +18,8 @@ import pytest
 from support.node_processes import ROOT, wait_until
 from support.prerequisites import skip_or_fail
 from support.process_table import kill_processes_with, processes_with
+
+from ..deploy.guide import read_sections
 
 pytestmark = [pytest.mark.nightly, pytest.mark.requires("swift", "curl", "etcdctl", "redis-cli")]
 
@@ -192,6 +195,28 @@ def test_upgrade_moves_cluster_to_release_build(shell, without_release_build):
     expect_build(shell, "release")
     shell.run("kvctl get -r kept/ -o json", contents)
     shell.run("./cluster.sh clean")
+
+
+def test_installed_release_build_runs_documented_nodes(shell):
+    sections = read_sections("INSTALL.md")
+    [installation] = sections["From source"]
+    for command in installation.replacing("~", shell.home).script.splitlines():
+        shell.run(command)
+    shell.run("command -v kvd kvctl", "{0}/kvd\n{0}/kvctl".format(f"{shell.home}/.local/bin"))
+    shell.run(f"cd {shell.home}")
+
+    [node] = sections["Start a development node"]
+    shell.run(f"{node.script.strip()} >kvd.log 2>&1 &")
+    shell.run("curl -fs --retry 120 --retry-delay 1 --retry-all-errors 127.0.0.1:7401/readyz")
+    examples = [step for step in commands("Docs/operations/INSTALL.md") if step[1] is not None]
+    assert examples
+    for command, expected in examples:
+        shell.run(command, expected)
+    shell.run("test -d roost-dev && kill $! && wait $!")
+
+    [trial] = read_sections("TLS.md")["Try it on one machine"]
+    shell.run(f"bash -ec {shlex.quote(trial.script)}")
+    assert shell.run("kvctl status").count("127.0.0.1:741") == 3
 
 
 def test_interrupted_demo_restores_degraded_cluster(shell):
