@@ -11,8 +11,8 @@ import Testing
 @Suite(.realTime, .hangTimeout, Security.skipInSecureMode)
 struct RecoveryPageTests {
   private struct Block {
-    /// The last digit of the host's address, or 0 if the commands can run on any host.
-    let host: Int
+    /// The last digit of each host's address, or only 0 if the commands can run on any host.
+    let hosts: [Int]
     let commands: [String]
     let output: String?
   }
@@ -30,11 +30,16 @@ struct RecoveryPageTests {
       let lines = parts[index].replacing(#/ \\\n */#, with: " ").split(separator: "\n")
         .dropFirst().map(String.init)
       let hostComment = try #require(lines.first, "a shell block must start with a host comment")
-      let host = hostComment == "# anywhere" ? 0 : try #require(Int(hostComment.suffix(1)))
+      let hosts: [Int]
+      switch hostComment {
+      case "# anywhere": hosts = [0]
+      case "# each host": hosts = [1, 2, 3]
+      default: hosts = [try #require(Int(hostComment.suffix(1)))]
+      }
       let next = index + 2 < parts.count ? parts[index + 2] : ""
       let hasOutput = parts[index + 1] == "\n\n" && next.hasPrefix("text\n")
       return Block(
-        host: host,
+        hosts: hosts,
         commands: Array(lines.dropFirst()),
         output: hasOutput ? String(next.dropFirst(5)) : nil
       )
@@ -62,6 +67,7 @@ struct RecoveryPageTests {
       for node in 1...3 {
         line = line.replacing("10.0.4.1\(node):7401", with: servers.endpoint(node))
       }
+      line = line.replacing("$ID", with: "\(host)")
       line = line.replacing("127.0.0.1:7501", with: servers.endpoint(4))
       for name in ["config.jsonl", "roost-scratch"] {
         line = line.replacing(name, with: "\(servers.directory)/\(name)")
@@ -125,28 +131,29 @@ struct RecoveryPageTests {
   }
 
   /// Returns the lines of `text` with numbers and units masked, because they vary between runs.
-  ///
-  /// Also collapses repeated progress lines, because the number of log segments depends on timing.
   private static func masked(_ text: String) -> [String] {
-    let lines = text.replacing(/before-[0-9a-f]+/, with: "before-#")
-      .replacing(/[0-9][0-9a-f.,:]*( (B|KiB|MiB|GiB|ms|s)\b)?/, with: "#")
+    text.replacing(/[0-9][0-9a-f.,:]*( (B|KiB|MiB|GiB|ms|s)\b)?/, with: "#")
       .split(separator: "\n").map(String.init)
-    return lines.enumerated().filter { index, line in
-      index == 0 || line != "reading #log" || lines[index - 1] != line
-    }.map(\.element)
   }
 
-  private static func run(_ section: String, on terminal: Terminal) async throws {
+  /// Runs a section's commands, and returns all of their output.
+  @discardableResult
+  private static func run(_ section: String, on terminal: Terminal) async throws -> String {
     let blocks = try blocks(of: section)
     #expect(!blocks.isEmpty)
+    var allOutput = ""
     for block in blocks {
       var actualOutput = ""
-      for command in block.commands {
-        actualOutput += try await terminal.execute(command, on: block.host)
+      for host in block.hosts {
+        for command in block.commands {
+          actualOutput += try await terminal.execute(command, on: host)
+        }
       }
+      allOutput += actualOutput
       guard let output = block.output else { continue }
       #expect(masked(actualOutput) == masked(output), "\(block.commands)")
     }
+    return allOutput
   }
 
   private static func withCluster(
@@ -171,7 +178,9 @@ struct RecoveryPageTests {
 
   // Invariants: K13.
   @Test(.slow) func backupProcedureMatchesGuide() async throws {
-    try await Self.withCluster { _, terminal in try await Self.run("Take a backup", on: terminal) }
+    try await Self.withCluster { _, terminal in
+      _ = try await Self.run("Take a backup", on: terminal)
+    }
   }
 
   // Invariants: K13.
@@ -187,15 +196,13 @@ struct RecoveryPageTests {
   }
 
   // Invariants: K13.
-  @Test(.slow, arguments: ["Copy keys from the history", "Copy keys from a backup"])
-  func undoingMistakeMatchesGuide(section: String) async throws {
+  @Test(.slow) func undoingMistakeMatchesGuide() async throws {
     try await Self.withCluster { servers, terminal in
       let cluster = try servers.client()
-      // The guide reads revision 41.
-      for _ in 0..<41 { try await cluster.put("config/mode", "right") }
+      try await cluster.put("config/mode", "right")
       try await Self.run("Take a backup", on: terminal)
       try await cluster.put("config/mode", "wrong")
-      try await Self.run(section, on: terminal)
+      try await Self.run("Copy keys from a backup", on: terminal)
       #expect(try await cluster.get("config/mode", as: String.self)?.value == "right")
     }
   }
@@ -207,7 +214,10 @@ struct RecoveryPageTests {
       for node in 1...2 {
         try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(node)")
       }
-      try await Self.run("Recover from quorum loss", on: terminal)
+      let output = try await Self.run("Recover from quorum loss", on: terminal)
+      #expect(output.contains("Members 1 and 2 will be removed permanently"))
+      #expect(output.contains("Member 3 now forms a cluster. Old files: /var/lib/roost/before-"))
+      #expect(output.contains("kvctl member add ADDRESS..."))
     }
   }
 }
