@@ -1,6 +1,7 @@
-"""Runs the examples of Docs/guides/JOBS.md and the package's README, as the guide's user."""
+"""Runs the examples of JOBS.md, LOCKS.md, and the package's README, as the user of JOBS.md."""
 
 import contextlib
+import json
 import os
 import re
 import signal
@@ -9,6 +10,7 @@ import subprocess
 import sys
 
 import pytest
+import roost
 
 from support.node_processes import ROOT, wait_until
 from support.programs import PYTHON_ENVIRONMENT
@@ -17,11 +19,16 @@ from .helpers import KVD_FLAGS, connect
 
 pytestmark = pytest.mark.kvd_flags(*KVD_FLAGS)
 PAGE = (ROOT / "Docs/guides/JOBS.md").read_text()
-# The first two run until the test creates a file, or deletes their directory.
+# The first three run until the test stops them, or deletes their directory.
 PROGRAMS = {
     "report.sh": "echo ran >>reports; while [ -e $0 ] && [ ! -e finish ]; do sleep 0.1; done",
     "server": "while [ -e $0 ] && [ ! -e stop ]; do sleep 0.1; done",
+    "scheduler": "echo $ROOST_FENCE >>terms; while [ -e $0 ]; do sleep 0.1; done",
     "reload.sh": "cp app.conf loaded; cat app.conf >>reloads",
+}
+MODULES = {
+    "report.py": "import os\ndef run(_): os.system('./report.sh')\n",
+    "scheduler.py": "import os\ndef step(lock): os.system(f'echo {lock.fence} >>terms')\n",
 }
 SKEW = "import time; real = time.time_ns; time.time_ns = lambda: real() + {} * 10**9\n"
 
@@ -30,21 +37,28 @@ def blocks(text, language):
     return re.findall(rf"^```{language}\n(.*?)^```", text, re.S | re.M)
 
 
+def examples(heading, language):
+    """Returns the blocks from a heading of JOBS.md to the next heading."""
+    return blocks(PAGE.split(f"# {heading}\n")[1].split("\n##")[0], language)
+
+
 EXAMPLE, ASYNCIO_EXAMPLE = blocks((ROOT / "Sources/Clients/Python/README.md").read_text(), "python")
 
 
 class Host(contextlib.ExitStack):
     """A directory in which one language's examples run."""
 
-    def __init__(self, access, language):
+    def __init__(self, access, language, address="host"):
         super().__init__()
-        self.language, self.home = language, access.home / language
+        self.language, self.home = language, access.home / f"{language}-{address}"
         self.home.mkdir()
         for name, text in PROGRAMS.items():
             (self.home / name).write_text(f"#!/bin/sh\n{text}\n")
             (self.home / name).chmod(0o755)
-        (self.home / "report.py").write_text("import os\ndef run(_): os.system('./report.sh')\n")
-        self.environment = access.environment | PYTHON_ENVIRONMENT | {"ROOST_TIMEOUT": "30s"}
+        for name, text in MODULES.items():
+            (self.home / name).write_text(text)
+        settings = {"ROOST_TIMEOUT": "30s", "ADDRESS": address}
+        self.environment = access.environment | PYTHON_ENVIRONMENT | settings
 
     def start(self, code):
         command = ["sh" if self.language == "sh" else sys.executable, "-c", code]
@@ -71,7 +85,7 @@ class Host(contextlib.ExitStack):
     def expect(self, name, text):
         wait_until(
             lambda: text in (self.home / name).read_text(),
-            f"{text} in {self.language}/{name}",
+            f"{text} in {self.home.name}/{name}",
             ignoring=[FileNotFoundError],
         )
 
@@ -91,7 +105,9 @@ def client(job_access):
 @pytest.mark.parametrize("language", ["python", "sh"])
 def test_common_jobs_survive_leader_failure(nodes, job_access, client, language, cleanup):
     host = cleanup.enter_context(Host(job_access, language))
-    cron, register, discover, publish, follow = blocks(PAGE, language)
+    (cron,) = examples("Record each run", language)
+    register, discover = examples("Discover services", language)
+    publish, follow = examples("Roll out configuration", language)
     (host.home / "new.conf").write_text("first")
     host.run(publish)
     jobs = [host.start(cron) for _ in range(2)]
@@ -124,6 +140,83 @@ def test_common_jobs_survive_leader_failure(nodes, job_access, client, language,
     assert all(watcher.poll() is None for watcher in watchers)
     nodes.start(leader)
     nodes.wait_until_ready()
+
+
+@pytest.mark.parametrize("heading", ["Run a cron job once", "Record each run"])
+def test_crontab_prints_only_failures(job_access, client, heading, cleanup):
+    """cron mails whatever a job prints, so a host that finds the lock busy must print nothing."""
+    host = cleanup.enter_context(Host(job_access, "sh"))
+    (script,) = examples(heading, "sh")
+    # A TTL this long keeps a slow machine from losing the lock.
+    script = script.replace("cron/report --", "cron/report --ttl 10m --")
+    (host.home / "run-once.sh").write_text(script.replace("--min-hold 1m", "--min-hold 1s"))
+    (entry,) = re.findall(r"(?m)^0 3 \* \* \* (.*)", PAGE)
+    entry = "exec 2>&1; " + entry.replace("/srv/report", ".")
+
+    winner = host.start(entry)
+    host.expect("reports", "ran")
+    loser = host.start(entry)
+    if "--wait 0" in script:
+        assert loser.wait(120) == 0
+    else:
+        # kvctl reports a wait after 0.6 s.
+        with pytest.raises(subprocess.TimeoutExpired):
+            loser.wait(3)
+    (host.home / "finish").touch()
+    assert [winner.wait(120), loser.wait(120)] == [0, 0]
+    assert (host.home / "output").read_text() == ""
+    # If midnight has passed, there are two days.
+    days = client.list("cron/").entries
+    assert (host.home / "reports").read_text() == "ran\n" * max(len(days), 1)
+
+    for key in days:
+        client.delete(key)
+    (host.home / "report.sh").write_text("#!/bin/sh\necho no data >&2; exit 1\n")
+    host.run(entry)
+    assert "no data" in (host.home / "output").read_text()
+
+
+@pytest.mark.setups("plain", "production")
+@pytest.mark.parametrize("language", ["python", "sh"])
+def test_elected_leader_fails_over(nodes, job_access, client, language, cleanup):
+    (campaign,) = examples("Elect a leader", language)
+    (name,) = re.findall(r"`kvctl get (leaders/\w+)`", PAGE)
+    first, second = (cleanup.enter_context(Host(job_access, language, host)) for host in "ab")
+
+    def wait_for_term(host, after):
+        """Returns the fencing token of a later term, once the host works in it as the leader."""
+
+        def latest():
+            return max(map(int, (host.home / "terms").read_text().split()), default=0)
+
+        wait_until(lambda: latest() > after, "a new term", ignoring=[FileNotFoundError])
+        assert client.get(name).value.decode() == host.environment["ADDRESS"]
+        return latest()
+
+    process = first.start(campaign)
+    fence = wait_for_term(first, after=0)
+    # A leader that loses its lock campaigns again.
+    nodes.kvctl("holder", "release", name, "--yes")
+    fence = wait_for_term(first, after=fence)
+
+    second.start(campaign)
+    listing = ["holder", "list", name, "-o", "json"]
+    wait_until(lambda: json.loads(nodes.kvctl(*listing))["waiters"], "the standby to wait")
+    first.stop(process)
+    nodes.kill(leader := nodes.leader())
+    wait_for_term(second, after=fence)
+    with pytest.raises(roost.LockLost):
+        client.put(name, "a", lock=(name, fence))
+    nodes.start(leader)
+    nodes.wait_until_ready()
+
+
+def test_lock_guide_runs_jobs_in_turn(nodes, cleanup):
+    host = cleanup.enter_context(Host(nodes.user_access("locks", "lock nightly-report"), "sh"))
+    (example,) = blocks((ROOT / "Docs/guides/LOCKS.md").read_text(), "sh")
+    jobs = [host.start(example.replace(" -- ", " --ttl 10m -- ")) for _ in range(2)]
+    assert [job.wait(120) for job in jobs] == [0, 0]
+    assert (host.home / "output").read_text() == "started\nfinished\n" * 2
 
 
 def test_readme_example_tolerates_clock_skew(job_access, client, cleanup):
