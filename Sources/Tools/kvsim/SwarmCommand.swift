@@ -26,8 +26,8 @@ enum SwarmCommand: Subcommand {
 
     Reports failing seeds, fault counts, and rare conditions that were never
     reached. A crash counts as a failure. Exits with 1 if any seed fails.
-    With --coverage and without --seeds, continues until every mark is reached,
-    for up to \(SwarmCoordinator.maxTimeFactor) times the time limit.
+    With --coverage and without --seeds, continues past the time limit until
+    every mark is reached, or until \(SwarmCoordinator.coverageSeedCount) seeds have run.
     """
 
   static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {

@@ -4,8 +4,10 @@ import RoostSimulation
 
 /// Starts a swarm's worker processes and aggregates their results.
 struct SwarmCoordinator {
-  /// The multiple of the time limit after which a swarm gives up on the missing coverage marks.
-  static let maxTimeFactor = 5
+  /// The number of seeds after which a swarm gives up on the missing coverage marks.
+  ///
+  /// About one seed in 200 reaches the rarest mark, so this many don't miss it by chance.
+  static let coverageSeedCount = 5000
 
   private var job: SwarmJob
   private let jobs: Int
@@ -35,11 +37,9 @@ struct SwarmCoordinator {
 
   mutating func run() -> Int32 {
     let startTime = HostEnvironment.elapsedSeconds
-    let coverageDeadline = startTime + (job.deadline - startTime) * Double(Self.maxTimeFactor)
     superviseWorkers(since: startTime)
-    // The time that it takes to reach the rarest marks depends on luck and on the machine's speed.
-    while lacksCoverage, failureCount == 0, job.seedLimit == .max, seedCount > 0,
-      HostEnvironment.elapsedSeconds < coverageDeadline
+    while lacksCoverage, failureCount == 0, job.seedLimit == .max,
+      (1..<Self.coverageSeedCount).contains(seedCount)
     {
       Process.printError("not covered yet: " + missedMarks.joined(separator: ", "))
       job.deadline = HostEnvironment.elapsedSeconds + 60
