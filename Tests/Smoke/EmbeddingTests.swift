@@ -7,7 +7,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Runs the examples in Docs/guides/EMBEDDING.md and checks that the guide quotes them verbatim.
+/// Runs the examples in EMBEDDING.md and CLIENTS.md, and checks that the pages quote them verbatim.
 @Suite(.realTime, .hangTimeout) struct EmbeddingTests {
   // example: node
   static func startNode(in directory: String) async throws -> ClusterNode {
@@ -199,6 +199,25 @@ import Testing
   }
   // end
 
+  // example: observer
+  static func observe(
+    _ node: ClusterNode,
+    rebuildCache: (Shop) -> Void,
+    updateCache: (Shop.Command) -> Void
+  ) async throws {
+    while true {
+      do {
+        let commands = try await node.appliedCommands(of: Shop.self)
+        rebuildCache(commands.initialState)
+        for try await applied in commands { updateCache(applied.command) }
+        return  // The node has stopped, or the task was canceled.
+      } catch let error as NodeError where error.code == .missedCommands {
+        continue
+      }
+    }
+  }
+  // end
+
   @Test func examplesRunAgainstEmbeddedNode() async throws {
     let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: directory) }
@@ -238,8 +257,27 @@ import Testing
     #expect(try await count == 1)
     writer.cancel()
     try await Self.checkOrders(on: cluster)
+    try await Self.checkObserver(of: node, on: cluster)
     await cluster.close()
     await node.stop()
+  }
+
+  private static func checkObserver(of node: ClusterNode, on cluster: ClusterClient) async throws {
+    let (events, continuation) = AsyncStream.makeStream(of: String.self)
+    let observer = Task {
+      defer { continuation.finish() }
+      try await observe(
+        node,
+        rebuildCache: { continuation.yield("stock \($0.stock)") },
+        updateCache: { continuation.yield("\($0)") }
+      )
+    }
+    var iterator = events.makeAsyncIterator()
+    #expect(await iterator.next() == "stock 999")
+    try await OrderService(cluster: cluster).order(2, to: "Oak Lane")
+    #expect(await iterator.next() == "reserve(2)")
+    observer.cancel()
+    try await observer.value
   }
 
   private static func checkOrders(on cluster: ClusterClient) async throws {
@@ -258,10 +296,9 @@ import Testing
   @Test func guideQuotesExamplesVerbatim() throws {
     let source = try String(contentsOfFile: #filePath, encoding: .utf8)
     let root = repositoryRoot
-    let page = try String(
-      contentsOf: root.appendingPathComponent("Docs/guides/EMBEDDING.md"),
-      encoding: .utf8
-    )
+    let pages = try ["Docs/guides/EMBEDDING.md", "Docs/internals/CLIENTS.md"].map { path in
+      try String(contentsOf: root.appendingPathComponent(path), encoding: .utf8)
+    }
     let examples = source.components(separatedBy: "  // example: ").compactMap {
       section -> String? in
       let components = section.components(separatedBy: "  // end\n")
@@ -271,11 +308,11 @@ import Testing
         .joined(separator: "\n")
         .replacingOccurrences(of: "static func", with: "func")
     }
-    #expect(examples.count == 12)
+    #expect(examples.count == 13)
     for example in examples {
       #expect(
-        page.contains("```swift\n" + example + "```"),
-        "EMBEDDING.md is missing this example:\n\(example)"
+        pages.contains { $0.contains("```swift\n" + example + "```") },
+        "the docs are missing this example:\n\(example)"
       )
     }
   }

@@ -82,7 +82,7 @@ package enum Command: Hashable, Sendable {
   /// The body is the alarm and a 1-byte flag. Disarming an inactive alarm fails with
   /// `conditionFailed`.
   case setAlarm(Alarm, isActive: Bool)
-  /// Changes users, tokens, or authentication settings (kinds 97 to 101).
+  /// Changes users, tokens, or authentication settings (kinds 97 to 103).
   case user(UserChange)
 
   /// The operation on keys that the command runs, if any.

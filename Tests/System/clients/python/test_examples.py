@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 import roost
@@ -174,6 +175,20 @@ def test_crontab_prints_only_failures(job_access, client, heading, cleanup):
     (host.home / "report.sh").write_text("#!/bin/sh\necho no data >&2; exit 1\n")
     host.run(entry)
     assert "no data" in (host.home / "output").read_text()
+
+
+def test_cron_job_is_skipped_by_late_host(job_access, cleanup):
+    host = cleanup.enter_context(Host(job_access, "sh"))
+    (script,) = examples("Run a cron job once", "sh")
+    script = script.replace("--min-hold 1m", "--min-hold 10m --ttl 10m")
+    (host.home / "report.sh").write_text("#!/bin/sh\necho $$ >>reports\n")
+    host.start(script)
+    host.expect("reports", "\n")
+    job = Path("/proc", (host.home / "reports").read_text().strip())
+    wait_until(lambda: not job.exists(), "the job to finish")
+    # Without the hold, the lock would be released during this wait.
+    assert host.start(script.replace("--wait 0", "--wait 1s")).wait(120) == 121
+    assert len((host.home / "reports").read_text().split()) == 1
 
 
 @pytest.mark.setups("plain", "production")
