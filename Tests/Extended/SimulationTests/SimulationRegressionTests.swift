@@ -28,6 +28,16 @@ import Testing
     #expect(report.marks[CoverageMark.guestServed.rawValue, default: 0] > 0)
   }
 
+  /// A reset discarded the data in flight, but not what the sender wrote before it noticed the
+  /// reset. The receiver saw a gap in the stream, which TCP never allows.
+  @Test func resetFlowDeliversNoLaterWrite() {
+    let flow = Flow(from: 0, to: 1)
+    flow.write(Flow.Chunk(bytes: [1]))
+    flow.clear()
+    flow.write(Flow.Chunk(bytes: [2]))
+    #expect(flow.takeChunks(upTo: 100).isEmpty)
+  }
+
   /// A missing segment caused write group numbers to be reused, so the next restart replayed a
   /// stale group from a recycled segment.
   @Test(.slow) func restartsTwiceAfterLosingSegmentWhileRecycling() {

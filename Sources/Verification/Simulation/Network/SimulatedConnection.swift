@@ -113,7 +113,9 @@ final class Flow {
     self.to = to
   }
 
+  /// Queues a chunk, unless the flow has been reset, which the sender may not have noticed yet.
   func write(_ chunk: Chunk) {
+    guard !hasReceivedEOF else { return }
     pendingChunks.append(chunk)
     pendingByteCount += chunk.bytes.count
   }
