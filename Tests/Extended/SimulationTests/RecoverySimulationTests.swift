@@ -43,6 +43,15 @@ import Testing
     run(Self.planWithAbandonedLocks(), reaching: .cancelledInFlight, .cancelledInQueue)
   }
 
+  /// The checker samples the healthy members, and missed a restart between two samples.
+  @Test func briefRestartOfHealthyMemberRestartsTimeToRecover() {
+    let cluster = SimulatedCluster(SimulationPlan(faultFreeSeed: 1), frontends: allFrontends)
+    cluster.run(for: Self.second)
+    #expect(cluster.recovery[0].canReachMajority)
+    cluster.restart(cluster.nodes[0])
+    #expect(!cluster.recovery[0].canReachMajority)
+  }
+
   @Test func checkerAllowsOnlyBoundedTimeToRecover() {
     var checker = RecoveryChecker(protocolName: "test", attemptTimeout: 5 * Self.second)
     func problemCount(at seconds: UInt64) -> Int {

@@ -274,6 +274,7 @@ extension SimulatedCluster {
     updateFingerprint(UInt64(node.index) << 8 | 2)
     record("end", node)
     checkStop(of: node, process)
+    if healthyMajority.contains(node.index) { interruptRecovery() }
     node.lastIndexAtCrash = process.withReplica { $0.consensus.lastIndex }
     node.leaderTermAtCrash = process.withReplica {
       $0.consensus.isLeader ? $0.consensus.term : .zero

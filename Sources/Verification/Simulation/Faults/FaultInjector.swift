@@ -282,7 +282,6 @@ final class FaultInjector {
     else { return }
     impairedNode = node.index
     node.wasDamagedByProcedure = true
-    cluster.interruptRecovery()
     cluster.losePower(node, downtime: SimulationPlan.millisecond)
     let offset = random.choose(from: offsets)
     try? node.disk.corrupt(name, offset..<offset + sector) { _ in 0 }
