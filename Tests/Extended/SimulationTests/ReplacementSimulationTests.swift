@@ -1,7 +1,10 @@
-import RoostSimulation
+import RoostRaft
+import RoostReplica
+import RoostServer
 import ClusterSupport
 import TestSupport
 import Testing
+@testable import RoostSimulation
 
 /// Tests manual and automatic member replacement while clients are running.
 @Suite struct ReplacementSimulationTests {
@@ -91,5 +94,33 @@ import Testing
     mode: LifecyclePlan.ReplacementMode
   ) {
     Self.expect([.majorityOfDisksLost, Self.replaced(mode)], in: .twoDisksLost, mode)
+  }
+
+  /// A request that comes before the leader has noticed the second loss waits for the lost disk.
+  /// The operator used to retry on the same connection, which had room for only that request.
+  @Test(.slow) func replacesMemberThatLosesItsDiskAgainWhileJoining() throws {
+    let second = SimulationPlan.second
+    var plan = SimulationPlan(faultFreeSeed: 1)
+    plan.clients = []
+    plan.server.maxRequestsInFlight = 1
+    plan.lifecycle.replacementMode = .manual
+    let cluster = SimulatedCluster(plan, frontends: allFrontends)
+    cluster.isReconcilingMembership = false
+    cluster.run(for: second)
+    let leader = cluster.nodes[try #require(cluster.leader)]
+    let node = cluster.nodes[(leader.index + 1) % cluster.nodes.count]
+    cluster.swapDisk(of: node, for: nil)
+    cluster.run(for: 2 * second)
+    cluster.post(.replacement(node.id), to: leader)
+    let process = try #require(leader.process)
+    cluster.run(until: cluster.now + second) {
+      let now = process.server.now
+      return process.withReplica { $0.consensus.isAlive(node.id, now) }
+    }
+    cluster.losePower(node, downtime: SimulationPlan.millisecond)
+    _ = node.swapDisk(for: nil)
+    cluster.run(until: cluster.now + second) { node.process != nil }
+    cluster.finishReplacements()
+    #expect(cluster.report.passed, "\(cluster.report)")
   }
 }

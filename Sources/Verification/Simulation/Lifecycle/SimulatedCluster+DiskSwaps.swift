@@ -35,7 +35,7 @@ extension SimulatedCluster {
     case .flappingDisks: flap(node, startingWith: oldDisk)
     case .twoDisksLost: loseSecondDisk(after: node, oldDisk)
     }
-    finishReplacements(client)
+    finishReplacements()
     checkHistory(of: oldDisk.incarnation, on: node, fromEntry: firstEntry)
   }
 
@@ -75,7 +75,7 @@ extension SimulatedCluster {
   }
 
   /// Does what an operator would until the cluster is stable, through the client protocol.
-  func finishReplacements(_ client: OperatorClient) {
+  func finishReplacements() {
     for node in nodes {
       wait(for: "node \(node.id) to rejoin", extraTime: OperatorClient.retryTimeout) {
         if appliedMembership?.contains(node.id, node.incarnation) == true { return true }
@@ -83,7 +83,9 @@ extension SimulatedCluster {
           // The node's disk was replaced while it was out of the host.
           swapDisk(of: node, for: nil)
         } else if plan.lifecycle.replacementMode != .automatic {
-          _ = client.call(.admin(.replaceMember(MemberReplacement(node.id))))
+          // Like each run of kvctl, an attempt has its own connection. An earlier one may still be
+          // waiting for a disk that has been lost since, and fill its connection's request window.
+          _ = OperatorClient(of: self).call(.admin(.replaceMember(MemberReplacement(node.id))))
         }
         return false
       }
@@ -91,7 +93,7 @@ extension SimulatedCluster {
     // A replacement of the previous disk may have been in flight when that disk was swapped out.
     run(for: observationTime)
     guard !report.passed || nodes.allSatisfy(isListedByLeader) else {
-      return finishReplacements(client)
+      return finishReplacements()
     }
     waitUntilStable()
   }

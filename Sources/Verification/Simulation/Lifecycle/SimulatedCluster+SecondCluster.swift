@@ -35,12 +35,11 @@ extension SimulatedCluster {
       swapDisk(of: node, for: disk)
       run(for: operatorRandom.below(2 * SimulationPlan.second))
     }
-    let client = OperatorClient(of: self)
-    if client.put("returned") == nil, report.passed {
+    if OperatorClient(of: self).put("returned") == nil, report.passed {
       reportViolation("unavailable", "the cluster accepts no writes after its disks returned")
     }
     // The leader may have replaced a member with its temporary disk.
-    if plan.lifecycle.replacementMode == .automatic { finishReplacements(client) }
+    if plan.lifecycle.replacementMode == .automatic { finishReplacements() }
     guard waitUntilStable() else { return }
     for node in nodes { checkKeys(of: node) }
     hit(hasFormed ? .survivedSecondCluster : .secondClusterPrevented)
