@@ -97,6 +97,7 @@ import Testing
   }
 
   /// A request that comes before the leader has noticed the second loss waits for the lost disk.
+  ///
   /// The operator used to retry on the same connection, which had room for only that request.
   @Test(.slow) func replacesMemberThatLosesItsDiskAgainWhileJoining() throws {
     let second = SimulationPlan.second

@@ -29,7 +29,9 @@ import Testing
   }
 
   /// A reset discarded the data in flight, but not what the sender wrote before it noticed the
-  /// reset. The receiver saw a gap in the stream, which TCP never allows.
+  /// reset.
+  ///
+  /// The receiver saw a gap in the stream, which TCP never allows.
   @Test func resetFlowDeliversNoLaterWrite() {
     let flow = Flow(from: 0, to: 1)
     flow.write(Flow.Chunk(bytes: [1]))
