@@ -5,7 +5,8 @@ The leader of a two-node cluster runs under callgrind. This script runs one node
 virtual clock (see lockstep.c), so the counts don't depend on the machine's speed or load. They
 include the event loop and the disk threads, but not the kernel or periodic work.
 
-The Swift client runs in real time, with one call in flight, so its counts vary a little.
+The Swift client runs in real time, with one call in flight, so its counts vary a little. They
+exclude an embedded node, whose periodic work grows with the duration of the run.
 
 Needs valgrind, clang, and the programs from `./cluster.sh build kvbench`. With ROOST_REWRITE=1, it
 saves the counts as the new budgets.
@@ -68,6 +69,12 @@ ENVIRONMENT = [
     "GLIBC_TUNABLES=glibc.cpu.hwcaps=" + ",".join(f"-{name}" for name in CPU_FEATURES),
 ]
 CALLGRIND = ["valgrind", "--quiet", "--tool=callgrind", "--vgdb=no"]
+# Callgrind stops counting inside these functions: a node's turn, and the loop of a worker thread.
+WITHOUT_NODE = [
+    "--toggle-collect=*RoostNode*LoopDriver*turn*",
+    "--toggle-collect=*RoostPlatform*Worker*Queue*3run*",
+    "--collect-atstart=yes",
+]
 
 
 class Lockstep:
@@ -190,11 +197,12 @@ def measure_leader(profile_directory):
 
 
 def measure_client(profile_directory):
-    """Returns the Swift client's instructions per call, including those of an embedded node."""
+    """Returns the Swift client's instructions per call."""
     counts = {}
     with RoostCluster(1, ["--no-busy-poll"]) as nodes:
         profile = nodes.home / "counts"
-        kvbench = [*ENVIRONMENT, *CALLGRIND, f"--callgrind-out-file={profile}", BIN / "kvbench"]
+        wrapper = [*ENVIRONMENT, *CALLGRIND, *WITHOUT_NODE, f"--callgrind-out-file={profile}"]
+        kvbench = [*wrapper, BIN / "kvbench"]
         for name, (call, few, many) in CLIENT_WORKLOADS.items():
             totals = {}
             for count in few, many:
