@@ -43,13 +43,26 @@ import Testing
     run(Self.planWithAbandonedLocks(), reaching: .cancelledInFlight, .cancelledInQueue)
   }
 
-  /// The checker samples the healthy members, and missed a restart between two samples.
-  @Test func briefRestartOfHealthyMemberRestartsTimeToRecover() {
-    let cluster = SimulatedCluster(SimulationPlan(faultFreeSeed: 1), frontends: allFrontends)
-    cluster.run(for: Self.second)
-    #expect(cluster.recovery[0].canReachMajority)
-    cluster.restart(cluster.nodes[0])
-    #expect(!cluster.recovery[0].canReachMajority)
+  /// The checkers sample the healthy members, and missed faults that began and ended in between.
+  @Test func briefFaultOfHealthyMemberRestartsTimeToRecover() {
+    let duration = SimulationPlan.millisecond
+    let faults: [(SimulatedCluster) -> Void] = [
+      { $0.restart($0.nodes[0]) },
+      { $0.kill($0.nodes[0], downtime: duration) },
+      { $0.faults.perform(.pause(node: 0, duration: duration)) },
+      { $0.faults.perform(.partition(side: [0], duration: duration)) },
+    ]
+    for fault in faults {
+      let cluster = SimulatedCluster(SimulationPlan(faultFreeSeed: 1), frontends: allFrontends)
+      cluster.run(for: Self.second + duration)
+      #expect(cluster.recovery[0].canReachMajority)
+      #expect(cluster.availability.group.contains(0))
+      let faultTime = cluster.now
+      fault(cluster)
+      #expect(!cluster.recovery[0].canReachMajority)
+      cluster.run(for: Self.second)
+      #expect(cluster.availability.healthySince >= faultTime)
+    }
   }
 
   @Test func checkerAllowsOnlyBoundedTimeToRecover() {

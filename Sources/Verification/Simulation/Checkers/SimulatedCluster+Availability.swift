@@ -14,6 +14,8 @@ struct AvailabilityChecker {
   /// The leader's commit index when progress was last observed.
   var commitIndex = LogIndex.zero
   var isInOutage = false
+  /// Whether a fault may have changed the group since it was last determined.
+  var isGroupOutdated = false
 }
 
 /// Checks that the cluster stays writable during faults as long as a majority is healthy.
@@ -47,11 +49,8 @@ extension SimulatedCluster {
   func checkAvailability() {
     guard isAvailabilityExpected else { return }
     queue.add(.checkAvailability, at: now + Self.availabilityCheckInterval)
-    let group = healthyQuorum()
-    if group != availability.group {
-      endOutage()
-      availability = AvailabilityChecker(group: group, healthySince: now, lastProgress: now)
-    }
+    updateHealthyGroup()
+    let group = availability.group
     guard !group.isEmpty else { return }
     if isMakingProgress {
       endOutage()
@@ -69,6 +68,18 @@ extension SimulatedCluster {
         \(milliseconds(outage))
         """
     )
+  }
+
+  /// Starts a new measurement if the healthy voters have changed.
+  ///
+  /// This also runs after every fault, because a fault may end before the next check.
+  func updateHealthyGroup() {
+    availability.isGroupOutdated = false
+    guard isAvailabilityExpected else { return }
+    let group = healthyQuorum()
+    guard group != availability.group else { return }
+    endOutage()
+    availability = AvailabilityChecker(group: group, healthySince: now, lastProgress: now)
   }
 
   /// Writes large values over slow links, and checks that they commit without an election.

@@ -241,6 +241,7 @@ package final class SimulatedCluster {
   @discardableResult
   package func run(until end: UInt64, or isDone: () -> Bool = { false }) -> Bool {
     while report.violations.isEmpty {
+      if availability.isGroupOutdated { updateHealthyGroup() }
       if isDone() { return true }
       guard let time = queue.nextTime, time <= end else { break }
       guard let event = queue.removeFirst() else { break }

@@ -49,6 +49,7 @@ final class FaultInjector {
     cluster.report.faults[action.kind, default: 0] += 1
     cluster.trace("fault", "\(action)")
     cluster.interruptRecovery()
+    cluster.availability.isGroupOutdated = true
     switch action {
     case .powerLoss(let node, let downtime): cluster.losePower(nodes[node], downtime: downtime)
     case .kill(let node, let downtime): cluster.kill(nodes[node], downtime: downtime)
