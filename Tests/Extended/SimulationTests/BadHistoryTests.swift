@@ -341,6 +341,19 @@ import TestSupport
     #expect(checker.recordLeader(NodeID(2), in: Term(3)) != nil)
   }
 
+  @Test func judgesRepeatedReadByEarliestAttemptThatMayBePending() {
+    var checker = ReadChecker()
+    checker.didReceive(1, commitIndex: LogIndex(10))
+    checker.didReceive(1, commitIndex: LogIndex(11))
+    #expect(checker.didAnswer(1, isSuccess: false, applied: LogIndex(5)) == nil)
+    checker.didReceive(1, commitIndex: LogIndex(12))
+    #expect(checker.didAnswer(1, isSuccess: true, applied: LogIndex(10)) == nil)
+    #expect(checker.didAnswer(1, isSuccess: true, applied: LogIndex(9)) != nil)
+    // Every attempt has been answered, so the next one has its own bound.
+    checker.didReceive(1, commitIndex: LogIndex(13))
+    #expect(checker.didAnswer(1, isSuccess: true, applied: LogIndex(12)) != nil)
+  }
+
   @Test func detectsMemoryUsageOverLimit() {
     let bounds = MemoryChecker.Bounds(uncommittedBytes: 100, watches: 2)
     #expect(

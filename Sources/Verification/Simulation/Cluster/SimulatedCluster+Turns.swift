@@ -223,11 +223,9 @@ extension SimulatedCluster {
       guard kind != .status else { return }
       trace("node \(node.id)", "\(kind) \(correlationID) on connection \(connection.id)")
       if kind == .watch { connection.hasWatches = true }
-      // Another node's late rejection makes a client repeat a call that is still pending here. The
-      // next response may be for the first attempt, so its bound stays.
-      guard connection.pendingResponses[correlationID] == nil else { return }
-      // A linearizable read must reflect every entry that any node has applied so far.
-      connection.pendingResponses[correlationID] = isConfirmed ? checker.commitIndex : .zero
+      connection.pendingResponses.insert(correlationID)
+      guard isConfirmed else { return }
+      connection.reads.didReceive(correlationID, commitIndex: checker.commitIndex)
     }
   }
 
@@ -322,17 +320,16 @@ extension SimulatedCluster {
     _ applied: LogIndex
   ) {
     if reply.prefix(2).elementsEqual([UInt8(ErrorCode.busy.rawValue), 0]) { hit(.busy) }
-    if traceHandler != nil, connection.pendingResponses[correlationID] != nil,
+    if traceHandler != nil, connection.pendingResponses.contains(correlationID),
       let failure = try? Failure(decodingAll: Array(reply))
     {
       trace("node \(connection.downstream.from + 1)", "rejected \(correlationID): \(failure.code)")
     }
-    guard let minIndex = connection.pendingResponses.removeValue(forKey: correlationID),
-      reply.prefix(2).elementsEqual([0, 0])
-    else { return }
-    guard applied < minIndex else { return }
-    let text = "applied index \(applied), but index \(minIndex) was committed before the request"
-    reportViolation("stale read", "node \(connection.downstream.from + 1) served a read at \(text)")
+    connection.pendingResponses.remove(correlationID)
+    let isSuccess = reply.prefix(2).elementsEqual([0, 0])
+    let problem = connection.reads.didAnswer(correlationID, isSuccess: isSuccess, applied: applied)
+    guard let problem else { return }
+    reportViolation("stale read", "node \(connection.downstream.from + 1) \(problem)")
   }
 
   // MARK: Storage

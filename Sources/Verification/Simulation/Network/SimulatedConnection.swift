@@ -33,8 +33,9 @@ final class SimulatedConnection {
 
   // Checker state for client connections.
 
-  /// The log index that the node must apply before responding, for each pending correlation ID.
-  var pendingResponses: [UInt64: LogIndex] = [:]
+  /// The correlation IDs of the requests that await a response.
+  var pendingResponses: Set<UInt64> = []
+  var reads = ReadChecker()
   var hasWatches = false
   /// Whether the connection carries HTTP, Redis, or etcd traffic instead of native frames.
   var usesTextProtocol = false
