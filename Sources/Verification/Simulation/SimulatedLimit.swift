@@ -201,6 +201,15 @@ extension SimulationPlan {
 }
 
 extension SimulatedCluster {
+  /// Whether clients must send each request at once, and may leave none unfinished.
+  ///
+  /// One unfinished request can fill the buffers of a plan that lowers their limit. The user's
+  /// other clients then wait for seconds, so in such a plan it is a fault, and ends with the rest.
+  var forbidsSlowRequests: Bool {
+    let defaults = ServerSettings(id: .zero, cluster: .zero) { $0 }
+    return faults.isHealed && plan.server.maxClientBufferBytes < defaults.maxClientBufferBytes
+  }
+
   /// Restores the default memory for connections once the faults have ended.
   ///
   /// A client retries a connection or a watch until a node has room for it, and after the faults

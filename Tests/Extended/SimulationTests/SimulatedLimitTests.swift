@@ -38,6 +38,19 @@ import Testing
     }
   }
 
+  /// An unfinished request can fill such small buffers, and then blocks its user's other clients.
+  @Test func unfinishedRequestsEndWithFaultsIfClientMemoryIsLow() {
+    var plan = SimulationPlan(faultFreeSeed: 1, nodeCount: 1, duration: SimulationPlan.second)
+    plan.settlingTime = 0
+    plan.httpClients = [HTTPClientPlan](repeating: HTTPClientPlan(.malformedRequests), count: 4)
+    for index in plan.httpClients.indices { plan.httpClients[index].thinkTime = 0...1_000_000 }
+    for index in plan.clients.indices { plan.clients[index].timeout = SimulationPlan.second }
+    plan.server.maxClientBufferBytes = 1000
+    plan.server.clientAllowanceBytes = 200
+    let report = SimulatedCluster(plan.withLightLoad(), frontends: allFrontends).run()
+    #expect(report.passed, "\(report)")
+  }
+
   @Test(.slow) func etcdSnapshotCrossesWorkLimit() {
     var client = HTTPClientPlan(.etcd)
     client.thinkTime = 1_000_000...10_000_000

@@ -203,6 +203,9 @@ final class FaultInjector {
     isHealed = true
     cluster.network.heal()
     cluster.targetRoles = nodes.map { _ in TargetRole.voter }
+    for driver in cluster.textDrivers where driver.client.plan.behavior == .malformedRequests {
+      if cluster.forbidsSlowRequests { driver.failConnection("the faults have ended") }
+    }
     for node in nodes {
       node.pendingPowerLoss = nil
       node.disk.nextWriteFailure = nil
