@@ -6,7 +6,8 @@ virtual clock (see lockstep.c), so the counts don't depend on the machine's spee
 include the event loop and the disk threads, but not the kernel or periodic work.
 
 The Swift client runs in real time, with one call in flight, so its counts vary a little. They
-exclude an embedded node, whose periodic work grows with the duration of the run.
+exclude an embedded node, whose periodic work grows with the duration of the run, except for its
+calls of the application's state machine.
 
 Needs valgrind, clang, and the programs from `./cluster.sh build kvbench`. With ROOST_REWRITE=1, it
 saves the counts as the new budgets.
@@ -69,10 +70,12 @@ ENVIRONMENT = [
     "GLIBC_TUNABLES=glibc.cpu.hwcaps=" + ",".join(f"-{name}" for name in CPU_FEATURES),
 ]
 CALLGRIND = ["valgrind", "--quiet", "--tool=callgrind", "--vgdb=no"]
-# Callgrind stops counting inside these functions: a node's turn, and the loop of a worker thread.
+# Callgrind stops counting in a node's turn and in the loop of a worker thread. It counts again
+# while the turn applies an application's command.
 WITHOUT_NODE = [
     "--toggle-collect=*RoostNode*LoopDriver*turn*",
     "--toggle-collect=*RoostPlatform*Worker*Queue*3run*",
+    "--toggle-collect=*RoostStore12TypedMachineV5apply*",
     "--collect-atstart=yes",
 ]
 
