@@ -42,6 +42,8 @@ package struct SimulatedLimit {
     lower = { $0[keyPath: path] = .milliseconds($1.draw(from: range)) }
   }
 
+  fileprivate static let smallBufferSizes: ClosedRange<UInt64> = 1000...50_000
+
   package static var all: [SimulatedLimit] { thresholds + capacities + windows }
 
   /// The limits at which something is dropped, skipped, or postponed without an error.
@@ -112,7 +114,7 @@ package struct SimulatedLimit {
       Self("waiter work per turn", \.clientLimits.waiterWork, 1...5000),
       Self("turn budget", \.turnBudget),
       Self("outbox bytes", \.server.outboxByteLimit, 500...20_000),
-      Self("client memory", \.server.maxClientBufferBytes, 1000...50_000),
+      Self("client memory", \.server.maxClientBufferBytes, smallBufferSizes),
       Self("memory per connection", \.server.clientAllowanceBytes, 200...4000),
       Self("buffer loans", \.server.maxBufferLoans, 1...1),
       Self("deferred queries", \.server.maxDeferredQueries, 1...2),
@@ -148,6 +150,13 @@ package struct SimulatedLimit {
 }
 
 extension SimulationPlan {
+  /// Whether a few unfinished requests can fill a node's buffers.
+  ///
+  /// Other clients then wait until the node closes those connections, which can take ten seconds.
+  var hasSmallBuffers: Bool {
+    SimulatedLimit.smallBufferSizes.contains(UInt64(server.maxClientBufferBytes))
+  }
+
   /// Lowers a random subset of the limits that are independent of the workload.
   mutating func lowerLimits(_ random: inout SplitMix64) {
     for limit in SimulatedLimit.thresholds where random.chance(1, in: 3) {
@@ -201,15 +210,6 @@ extension SimulationPlan {
 }
 
 extension SimulatedCluster {
-  /// Whether clients must send each request at once, and may leave none unfinished.
-  ///
-  /// One unfinished request can fill the buffers of a plan that lowers their limit. The user's
-  /// other clients then wait for seconds, so in such a plan it is a fault, and ends with the rest.
-  var forbidsSlowRequests: Bool {
-    let defaults = ServerSettings(id: .zero, cluster: .zero) { $0 }
-    return faults.isHealed && plan.server.maxClientBufferBytes < defaults.maxClientBufferBytes
-  }
-
   /// Restores the default memory for connections once the faults have ended.
   ///
   /// A client retries a connection or a watch until a node has room for it, and after the faults

@@ -44,24 +44,30 @@ import Testing
   }
 
   /// The checkers sample the healthy members, and missed faults that began and ended in between.
-  @Test func briefFaultOfHealthyMemberRestartsTimeToRecover() {
+  @Test(.slow) func briefFaultOfHealthyMemberRestartsTimeToRecover() throws {
     let duration = SimulationPlan.millisecond
-    let faults: [(SimulatedCluster) -> Void] = [
-      { $0.restart($0.nodes[0]) },
-      { $0.kill($0.nodes[0], downtime: duration) },
-      { $0.faults.perform(.pause(node: 0, duration: duration)) },
-      { $0.faults.perform(.partition(side: [0], duration: duration)) },
+    let faults: [(SimulatedCluster, Int) -> Void] = [
+      { $0.restart($0.nodes[$1]) },
+      { $0.kill($0.nodes[$1], downtime: duration) },
+      { $0.faults.perform(.pause(node: $1, duration: duration)) },
+      { $0.faults.perform(.partition(side: [$1], duration: duration)) },
     ]
-    for fault in faults {
+    // The members to strike, as offsets from the leader. One follower doesn't explain an outage.
+    let cases = faults.flatMap { fault in [[0], [1], [1, 2]].map { (fault, $0) } }
+    for (fault, offsets) in cases {
       let cluster = SimulatedCluster(SimulationPlan(faultFreeSeed: 1), frontends: allFrontends)
       cluster.run(for: Self.second + duration)
       #expect(cluster.recovery[0].canReachMajority)
-      #expect(cluster.availability.group.contains(0))
+      #expect(cluster.availability.group == [0, 1, 2])
+      let leader = try #require(cluster.leader)
       let faultTime = cluster.now
-      fault(cluster)
-      #expect(!cluster.recovery[0].canReachMajority)
-      cluster.run(for: Self.second)
-      #expect(cluster.availability.healthySince >= faultTime)
+      for offset in offsets {
+        fault(cluster, (leader + offset) % 3)
+        #expect(!cluster.recovery[0].canReachMajority)
+        cluster.run(for: 10 * duration)
+      }
+      let didRestart = cluster.availability.healthySince >= faultTime
+      #expect(didRestart == (offsets != [1]), "\(offsets)")
     }
   }
 

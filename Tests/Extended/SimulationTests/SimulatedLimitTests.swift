@@ -39,9 +39,9 @@ import Testing
   }
 
   /// An unfinished request can fill such small buffers, and then blocks its user's other clients.
-  @Test func unfinishedRequestsEndWithFaultsIfClientMemoryIsLow() {
+  @Test(.slow) func restoredClusterOutlastsUnfinishedRequestsInSmallBuffers() {
     var plan = SimulationPlan(faultFreeSeed: 1, nodeCount: 1, duration: SimulationPlan.second)
-    plan.settlingTime = 0
+    plan.lifecycle.restores = [.backup]
     plan.httpClients = [HTTPClientPlan](repeating: HTTPClientPlan(.malformedRequests), count: 4)
     for index in plan.httpClients.indices { plan.httpClients[index].thinkTime = 0...1_000_000 }
     for index in plan.clients.indices { plan.clients[index].timeout = SimulationPlan.second }

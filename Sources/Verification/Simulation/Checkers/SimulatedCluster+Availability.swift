@@ -14,8 +14,10 @@ struct AvailabilityChecker {
   /// The leader's commit index when progress was last observed.
   var commitIndex = LogIndex.zero
   var isInOutage = false
-  /// Whether a fault may have changed the group since it was last determined.
-  var isGroupOutdated = false
+  /// The members of the group that no fault has affected since the last progress.
+  var steadyMembers: [Int] = []
+  /// Whether a fault has begun since the previous event.
+  var hasNewFault = false
 }
 
 /// Checks that the cluster stays writable during faults as long as a majority is healthy.
@@ -49,12 +51,13 @@ extension SimulatedCluster {
   func checkAvailability() {
     guard isAvailabilityExpected else { return }
     queue.add(.checkAvailability, at: now + Self.availabilityCheckInterval)
-    updateHealthyGroup()
-    let group = availability.group
+    let group = healthyQuorum()
+    if group != availability.group { startMeasuring(group) }
     guard !group.isEmpty else { return }
     if isMakingProgress {
       endOutage()
       availability.lastProgress = now
+      availability.steadyMembers = group
       return
     }
     availability.isInOutage = true
@@ -70,16 +73,37 @@ extension SimulatedCluster {
     )
   }
 
-  /// Starts a new measurement if the healthy voters have changed.
+  /// Starts a new measurement if a fault that has just begun can explain an outage.
   ///
-  /// This also runs after every fault, because a fault may end before the next check.
-  func updateHealthyGroup() {
-    availability.isGroupOutdated = false
-    guard isAvailabilityExpected else { return }
+  /// Such a fault affects a leader or a candidate, or leaves no quorum unaffected. The periodic
+  /// check misses one that ends sooner than its interval.
+  func accountForNewFault() {
+    availability.hasNewFault = false
+    guard !availability.group.isEmpty else { return }
     let group = healthyQuorum()
-    guard group != availability.group else { return }
+    let affectsOnlyFollowers = availability.group.allSatisfy { index in
+      group.contains(index)
+        || nodes[index].process?.withReplica { $0.consensus.role == .follower } != false
+    }
+    availability.steadyMembers.removeAll { !group.contains($0) }
+    let steadyNodes = availability.steadyMembers.map { nodes[$0] }
+    let membership = steadyNodes.first?.process?.withReplica { $0.consensus.membership }
+    let hasQuorum = membership?.hasQuorum { id in steadyNodes.contains { $0.id == id } } ?? false
+    if !affectsOnlyFollowers || !hasQuorum { startMeasuring(group) }
+  }
+
+  /// Records that a process is ending, while its role is still known.
+  func accountForEnd(of process: NodeProcess, on node: SimulatedNode) {
+    availability.hasNewFault = true
+    guard availability.group.contains(node.index) else { return }
+    let isFollower = process.withReplica { $0.consensus.role == .follower }
+    availability.steadyMembers.removeAll { $0 == node.index || !isFollower }
+  }
+
+  private func startMeasuring(_ group: [Int]) {
     endOutage()
     availability = AvailabilityChecker(group: group, healthySince: now, lastProgress: now)
+    availability.steadyMembers = group
   }
 
   /// Writes large values over slow links, and checks that they commit without an election.

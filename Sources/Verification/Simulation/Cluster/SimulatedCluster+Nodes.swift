@@ -275,7 +275,7 @@ extension SimulatedCluster {
     record("end", node)
     checkStop(of: node, process)
     if healthyMajority.contains(node.index) { interruptRecovery() }
-    availability.isGroupOutdated = true
+    accountForEnd(of: process, on: node)
     node.lastIndexAtCrash = process.withReplica { $0.consensus.lastIndex }
     node.leaderTermAtCrash = process.withReplica {
       $0.consensus.isLeader ? $0.consensus.term : .zero

@@ -200,7 +200,7 @@ package final class SimulatedCluster {
     run(until: plan.duration)
     faults.heal()
     finishCreation()
-    if origin == nil { run(for: plan.settlingTime) }
+    if origin == nil || plan.hasSmallBuffers { run(for: plan.settlingTime) }
     let restoreInputs = performProcedures()
     if origin != nil || !plan.lifecycle.restores.isEmpty || !plan.lifecycle.procedures.isEmpty {
       waitUntilStable()
@@ -241,7 +241,7 @@ package final class SimulatedCluster {
   @discardableResult
   package func run(until end: UInt64, or isDone: () -> Bool = { false }) -> Bool {
     while report.violations.isEmpty {
-      if availability.isGroupOutdated { updateHealthyGroup() }
+      if availability.hasNewFault { accountForNewFault() }
       if isDone() { return true }
       guard let time = queue.nextTime, time <= end else { break }
       guard let event = queue.removeFirst() else { break }

@@ -49,7 +49,7 @@ final class FaultInjector {
     cluster.report.faults[action.kind, default: 0] += 1
     cluster.trace("fault", "\(action)")
     cluster.interruptRecovery()
-    cluster.availability.isGroupOutdated = true
+    cluster.availability.hasNewFault = true
     switch action {
     case .powerLoss(let node, let downtime): cluster.losePower(nodes[node], downtime: downtime)
     case .kill(let node, let downtime): cluster.kill(nodes[node], downtime: downtime)
@@ -203,9 +203,6 @@ final class FaultInjector {
     isHealed = true
     cluster.network.heal()
     cluster.targetRoles = nodes.map { _ in TargetRole.voter }
-    for driver in cluster.textDrivers where driver.client.plan.behavior == .malformedRequests {
-      if cluster.forbidsSlowRequests { driver.failConnection("the faults have ended") }
-    }
     for node in nodes {
       node.pendingPowerLoss = nil
       node.disk.nextWriteFailure = nil

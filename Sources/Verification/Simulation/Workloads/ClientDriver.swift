@@ -86,9 +86,7 @@ extension TextClientDriver {
       return
     }
     let isSlow = client.plan.isSlow || client.sendBuffer.count > 8000
-    let count =
-      isSlow && !cluster.forbidsSlowRequests
-      ? Int(client.random.draw(from: 1...200)) : client.sendBuffer.count
+    let count = isSlow ? Int(client.random.draw(from: 1...200)) : client.sendBuffer.count
     let chunk = client.sendBuffer.prefix(count)
     client.sendBuffer = client.sendBuffer.dropFirst(count)
     _ = cluster.write(text: chunk, on: connection, at: connection.initiator.host)

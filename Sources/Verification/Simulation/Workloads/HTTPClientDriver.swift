@@ -1,5 +1,6 @@
 import RoostBase
 import RoostClientCore
+import RoostServer
 import RoostWire
 
 /// Drives one HTTP client and records its calls and watches in the cluster's history.
@@ -51,7 +52,10 @@ final class HTTPClientDriver: TextClientDriver {
     if client.plan.behavior == .requests { return makeCall() }
     expectsRejection = true
     let isUnterminated = !cluster.faults.isHealed && client.random.chance(1, in: 12)
-    let text = client.random.choose(from: HTTPText.malformedRequests)
+    // A long request arrives slowly, so it is a fault if it can fill the buffers by itself.
+    let byteLimit = cluster.faults.isHealed ? cluster.plan.server.maxClientBufferBytes : .max
+    let texts = HTTPText.malformedRequests.filter { $0.utf8.count <= byteLimit }
+    let text = client.random.choose(from: texts)
     send(Array((isUnterminated ? HTTPText.unterminatedRequest : text).utf8))
     // A timeout is needed because a host that loses power doesn't close its connections.
     schedule(.timeout, after: Self.responseTimeout)
