@@ -54,8 +54,9 @@ class Leader:
         result = json.loads(lines[-1]) if lines else {}
         assert not result.get("errors"), f"{result['errors']} errors"
 
-    def http(self, method, path, body=None):
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, 30)) as client:
+    def http(self, method, path, body=None, source=None):
+        client = http.client.HTTPConnection("127.0.0.1", self.port, 30, source)
+        with contextlib.closing(client):
             client.request(method, path, body)
             response = client.getresponse()
             assert response.status == 200, f"{method} {path} returned {response.status}"
@@ -67,12 +68,12 @@ class Leader:
         yield
         assert self.term() == term, "the load caused an election"
 
-    def keeping_lease(self):
+    def keeping_lease(self, source=None):
         """Returns a context in which a lease of 2 s must survive."""
         lease = json.loads(self.http("POST", "/v1/leases?ttl=2s"))["lease"]
 
         def renew():
-            self.http("PUT", f"/v1/leases/{lease}")
+            self.http("PUT", f"/v1/leases/{lease}", source=source)
             time.sleep(0.6)
 
         return in_background(renew)
@@ -117,7 +118,8 @@ def in_background(*loads):
 @pytest.mark.parametrize("protocol", ["roost", "etcd", "redis"])
 def test_renews_lease_beside_10000_writing_connections(leader, protocol):
     options = f"--clients 10000 --connections 10000 --no-fill --seconds {SOAK_SECONDS}"
-    with leader.keeping_term(), leader.keeping_lease():
+    # A new connection from the load's own address could wait for all 10,000 to be admitted.
+    with leader.keeping_term(), leader.keeping_lease(source=("127.0.0.2", 0)):
         leader.bench(f"put --system {protocol} {options}")
 
 
