@@ -91,7 +91,7 @@ struct LocalWrite: Hashable, Sendable {
   /// have but for the leader's disk, or `nil` if that hasn't happened.
   var overtakenAt: Instant?
 
-  /// Restarts the measurement after a process pause, during which the write may have completed.
+  /// Restarts the measurement after a process pause, or while too many followers are down.
   mutating func restart(_ now: Instant) { self = LocalWrite(last: last, startedAt: now) }
 
   /// Returns whether the local write is taking long enough to count as stalled.

@@ -101,8 +101,13 @@ extension Consensus {
   /// Otherwise, the cluster would block once the leader's memory fills with unwritten entries, or
   /// as soon as the quorum needs a follower that is catching up from the leader's disk.
   mutating func checkLocalDisk(now: Instant, into effects: inout Effects) {
-    if let write = leaderState?.localWrite, write.overtakenAt == nil, isOvertaken(write, now) {
-      leaderState?.localWrite?.overtakenAt = now
+    if let write = leaderState?.localWrite, write.overtakenAt == nil {
+      if isOvertaken(write, now) {
+        leaderState?.localWrite?.overtakenAt = now
+      } else if !membership.hasQuorum(where: { $0 != id && isAlive($0, now) }) {
+        // The time for which followers are down says nothing about the speed of their disks.
+        leaderState?.localWrite?.restart(now)
+      }
     }
     guard isDiskStalled(now), leaderState?.transfer == nil else { return }
     do throws(LeadershipTransferError) {
