@@ -30,6 +30,24 @@ import Testing
     #expect(cluster.replicas[leader].clusterDisk.quorumLevel == .available)
   }
 
+  /// A save changes the estimated size of an application's state machine, even if it directly
+  /// follows another one and so leaves the node's report unchanged.
+  @Test mutating func startOfSaveSchedulesMaintenance() throws {
+    cluster.savesSnapshots = true
+    cluster.delaysSaves = true
+    let leader = try cluster.elect()
+    for key in ["a", "b"] {
+      cluster.write(key, byteCount: 1, at: leader)
+      cluster.replicas[leader].requestSnapshot()
+      cluster.settle()
+    }
+    cluster.replicas[leader].handle(cluster.delayedSaves.removeLast().completion, now: cluster.now)
+    cluster.runTurn(leader)
+    try #require(cluster.delayedSaves.count == 1)
+    let isScheduled = cluster.replicas[leader].hasPendingInput(now: cluster.now)
+    #expect(isScheduled)
+  }
+
   @Test mutating func leaderReactsToFullDisksWithoutWaitingForDeadline() throws {
     let leader = try cluster.elect()
     for index in 0..<3 where index != leader { cluster.setDiskSpace(.low, at: index) }

@@ -105,6 +105,7 @@ extension Replica {
     disk.didBeginSave(estimate: state.estimatedSnapshotByteCount)
     snapshotScheduler.beginSave(isRepair: isRepair)
     effects.enqueue(.save(makeSnapshot(at: mark)))
+    scheduleMaintenance()
   }
 
   /// Returns a copy of the state for a snapshot or a backup.
