@@ -1,5 +1,9 @@
 import ClusterSupport
+import RoostBase
 import RoostClientCore
+import RoostJournal
+import RoostStore
+import RoostWire
 import TestSupport
 import Testing
 @testable import RoostSimulation
@@ -68,6 +72,41 @@ import Testing
       }
       let didRestart = cluster.availability.healthySince >= faultTime
       #expect(didRestart == (offsets != [1]), "\(offsets)")
+    }
+  }
+
+  /// An exit restarts the time to recover, so it could hide any defect that causes it.
+  @Test(.slow) func onlyInjectedErrorExplainsStorageFailure() throws {
+    for isInjected in [true, false] {
+      let cluster = SimulatedCluster(SimulationPlan(faultFreeSeed: 1), frontends: allFrontends)
+      cluster.run(for: Self.second)
+      let node = cluster.nodes[0]
+      if isInjected {
+        cluster.faults.perform(.writeFailure(node: node.index))
+      } else {
+        for name in try node.disk.list() { try node.disk.perform(.remove(name)) }
+      }
+      cluster.run(until: 2 * Self.second) { node.process == nil }
+      #expect(node.process == nil)
+      #expect(cluster.report.violations.map(\.kind) == (isInjected ? [] : ["unexplained exit"]))
+    }
+  }
+
+  @Test(.slow) func fullOneShotTableExcusesOnlyCallsOutsideSession() {
+    let session = RequestIdentity.session(SessionID(1), SequenceNumber(1), firstIncomplete: .zero)
+    var failure = CallFailure(reason: .timedOut, mayHaveExecuted: false)
+    failure.rejection = .overloaded
+    var plan = SimulationPlan(faultFreeSeed: 1)
+    plan.stateLimits.oneShots = 2
+    let cluster = SimulatedCluster(plan, frontends: allFrontends)
+    cluster.run(for: Self.second)
+    let cases = [(0, nil, true), (0, session, false), (cluster.now, nil, false)]
+    for (start, identity, isExcused) in cases {
+      var call = RecordedCall(client: 0, kind: .command(.keepAlive), startedAt: start)
+      call.identity = identity
+      cluster.history = [call]
+      cluster.record(.failed(failure), at: 0)
+      #expect(cluster.isExpectedOnHealthyCluster(failure, of: cluster.history[0]) == isExcused)
     }
   }
 

@@ -366,6 +366,10 @@ extension SimulatedCluster {
       return true
     } catch {
       trace("node \(node.id)", "exiting after storage failure: \(error)")
+      let mayHaveLoadedDamage = node.disk.isDamaged && error.description.hasPrefix("cannot load")
+      if !node.disk.hasInjectedError, !mayHaveLoadedDamage {
+        reportViolation("unexplained exit", "node \(node.id) has no disk fault, but \(error)")
+      }
       hit(.writeFailed)
       kill(node, downtime: 500_000_000)
       return false

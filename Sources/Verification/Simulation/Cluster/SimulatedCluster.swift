@@ -280,7 +280,15 @@ package final class SimulatedCluster {
     history[index].result = result
     switch result {
     case .replied: report.completedCount += 1
-    case .failed(let failure): report.unknownOutcomeCount += failure.mayHaveExecuted ? 1 : 0
+    case .failed(let failure):
+      report.unknownOutcomeCount += failure.mayHaveExecuted ? 1 : 0
+      // A client retries a one-shot request that may be in the log, even if the table is full. If
+      // that request opens its session, its other calls wait without being sent.
+      if failure.rejection == .overloaded, checker.lastCapacityErrorTime > history[index].startedAt
+      {
+        if case .session = history[index].identity { break }
+        history[index].wasRejectedAtCapacity = true
+      }
     }
     recordCoverage(history[index])
     highestObservedRevision = max(highestObservedRevision, history[index].revision ?? .zero)

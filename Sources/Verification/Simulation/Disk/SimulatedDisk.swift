@@ -64,6 +64,8 @@ package final class SimulatedDisk: Disk {
   package var nextOperationFailure: DiskError.Reason?
   /// The number of operations that succeed before `nextOperationFailure` is injected.
   package var operationsBeforeFailure = 0
+  /// Whether one of those errors has been injected since the process started.
+  private(set) var hasInjectedError = false
   /// The number of upcoming snapshot fsyncs that report success without persisting anything.
   package var syncsToDrop = 0 { didSet { isDamaged = isDamaged || syncsToDrop > 0 } }
   /// The number of read faults left to inject into background work.
@@ -143,6 +145,7 @@ package final class SimulatedDisk: Disk {
       operationsBeforeFailure -= 1
     } else if let reason = nextOperationFailure {
       nextOperationFailure = nil
+      hasInjectedError = true
       throw DiskError(operation: "perform", file: "simulated", reason: reason, code: 0)
     }
     try contents.perform(operation, capacity: capacity)
@@ -271,6 +274,7 @@ extension SimulatedDisk {
     case .write(let name, let offset, let bytes):
       if let reason = nextWriteFailure {
         nextWriteFailure = nil
+        hasInjectedError = true
         throw DiskError(operation: "write", file: name, reason: reason, code: 0)
       }
       try contents.writeThrough(bytes, to: name, at: offset)
@@ -302,6 +306,7 @@ extension SimulatedDisk {
     nextWriteFailure = nil
     nextOperationFailure = nil
     operationsBeforeFailure = 0
+    hasInjectedError = false
     syncsToDrop = 0
     readFaultCount = 0
   }
