@@ -68,9 +68,9 @@ class Leader:
         yield
         assert self.term() == term, "the load caused an election"
 
-    def keeping_lease(self, source=None):
-        """Returns a context in which a lease of 2 s must survive."""
-        lease = json.loads(self.http("POST", "/v1/leases?ttl=2s"))["lease"]
+    def keeping_lease(self, ttl="2s", source=None):
+        """Returns a context in which a lease must survive."""
+        lease = json.loads(self.http("POST", f"/v1/leases?ttl={ttl}"))["lease"]
 
         def renew():
             self.http("PUT", f"/v1/leases/{lease}", source=source)
@@ -118,8 +118,12 @@ def in_background(*loads):
 @pytest.mark.parametrize("protocol", ["roost", "etcd", "redis"])
 def test_renews_lease_beside_10000_writing_connections(leader, protocol):
     options = f"--clients 10000 --connections 10000 --no-fill --seconds {SOAK_SECONDS}"
-    # A new connection from the load's own address could wait for all 10,000 to be admitted.
-    with leader.keeping_term(), leader.keeping_lease(source=("127.0.0.2", 0)):
+    with (
+        leader.keeping_term(),
+        leader.keeping_lease(source=("127.0.0.2", 0)),
+        # A new connection from the load's own address can wait for all 10,000 to be admitted.
+        leader.keeping_lease(ttl="10s"),
+    ):
         leader.bench(f"put --system {protocol} {options}")
 
 
