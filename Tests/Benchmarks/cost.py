@@ -7,7 +7,8 @@ include the event loop and the disk threads, but not the kernel or periodic work
 
 The Swift client runs in real time, with one call in flight, so its counts vary a little. They
 exclude an embedded node, whose periodic work grows with the duration of the run, except for its
-calls of the application's state machine.
+calls of the application's state machine. The node's polling of its in-process clients therefore has
+no budget.
 
 Needs valgrind, clang, and the programs from `./cluster.sh build kvbench`. With ROOST_REWRITE=1, it
 saves the counts as the new budgets.
@@ -70,12 +71,13 @@ ENVIRONMENT = [
     "GLIBC_TUNABLES=glibc.cpu.hwcaps=" + ",".join(f"-{name}" for name in CPU_FEATURES),
 ]
 CALLGRIND = ["valgrind", "--quiet", "--tool=callgrind", "--vgdb=no"]
+APPLY_SYMBOL = "RoostStore12TypedMachineV5apply"
 # Callgrind stops counting in a node's turn and in the loop of a worker thread. It counts again
 # while the turn applies an application's command.
 WITHOUT_NODE = [
     "--toggle-collect=*RoostNode*LoopDriver*turn*",
     "--toggle-collect=*RoostPlatform*Worker*Queue*3run*",
-    "--toggle-collect=*RoostStore12TypedMachineV5apply*",
+    f"--toggle-collect=*{APPLY_SYMBOL}*",
     "--collect-atstart=yes",
 ]
 
@@ -212,6 +214,8 @@ def measure_client(profile_directory):
                 target = nodes.home / f"embedded-{count}" if call == "apply" else nodes.endpoints[0]
                 subprocess.run([*kvbench, "calls", call, str(count), target], check=True)
                 totals[count] = read_total(profile, name, profile_directory)
+            if call == "apply":
+                assert APPLY_SYMBOL in profile.read_text(), "the state machine wasn't counted"
             counts[name] = round((totals[many] - totals[few]) / (many - few))
     return counts
 
