@@ -22,6 +22,8 @@ if [ ! -e $policy ]; then
   created_policy=1
 fi
 trap '[ -z "$created_policy" ] || rm -f $policy' EXIT
+apt-get update >>"$INSTALL_DIR/apt.log" 2>&1 ||
+  echo "the package lists could not be updated; see $INSTALL_DIR/apt.log" >&2
 for package in etcd-server etcd-client redis-server redis-tools zookeeper openjdk-17-jre-headless; do
   dpkg -s "$package" >/dev/null 2>&1 && continue
   DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$package" >>"$INSTALL_DIR/apt.log" 2>&1 ||
