@@ -68,6 +68,33 @@ import Testing
     #expect(report.passed, "\(report)")
   }
 
+  /// Regression test: only a range could fail like this, although a transaction may only read too.
+  @Test(.slow) func transactionWithoutChangesMayFindItsResultsCompacted() {
+    var rejectionCount = 0
+    for seed in UInt64(1)...8 where rejectionCount == 0 {
+      var plan = Self.makePlan(seed: seed, nodeCount: 3)
+      plan.duration = 4 * Self.second
+      // Calls could still outlast this history after the cluster has settled.
+      plan.probeTime = 1
+      plan.turnDelay = 1_000...20_000_000
+      plan.workload.maxPadding = 100
+      plan.stateLimits.replyBytes = 300
+      plan.stateLimits.historyBytes = 1
+      plan.stateLimits.minCompactionBytes = 1
+      plan.httpClients += plan.httpClients + plan.httpClients
+      let cluster = SimulatedCluster(plan, frontends: allFrontends)
+      let report = cluster.run()
+      #expect(report.passed, "\(report)")
+      for call in cluster.etcdCalls {
+        guard case .transaction = call.request, case .rejected(let text) = call.outcome else {
+          continue
+        }
+        if text.hasSuffix("has been compacted") { rejectionCount += 1 }
+      }
+    }
+    #expect(rejectionCount > 0)
+  }
+
   @Test func someSeedsHaveEtcdClients() {
     let count = (UInt64(1)...30).count { seed in
       SimulationPlan(seed: seed, duration: Self.second).httpClients.contains {

@@ -280,18 +280,19 @@ final class EtcdClientDriver: TextClientDriver {
 
   /// Handles an error that implies that the call had no effect.
   private func handleRejection(_ text: String, of call: PendingCall) {
-    var isRange = false
+    var readsRange = false
     var usesLease = false
     if case .lease = call.kind { usesLease = true }
     if case .keyValue(let index, let historyIndex) = call.kind {
       calls[index].outcome = .rejected(text)
       recordFailure(at: historyIndex, mayHaveExecuted: false)
       if case .put(_, _, let id) = calls[index].request { usesLease = id != 0 }
-      if case .range = calls[index].request { isRange = true }
+      readsRange = calls[index].request.containsRange
     }
     if usesLease, text.hasSuffix("lease not found") { return observeLease(exists: false) }
     // History is short in most runs, so it can even be compacted between the pages of a range.
-    if isRange, text.hasSuffix("has been compacted") { return }
+    // If the range is part of a transaction, `EtcdModel` checks that none of its puts took effect.
+    if readsRange, text.hasSuffix("has been compacted") { return }
     if case .compaction = call.kind, text.hasSuffix("has been compacted") { return }
     // A disk can be full until the faults end, and the quota model checks the other rejections.
     let mayBeFull = !call.mustSucceed || cluster.checker.quotas.rejectionCount > 0

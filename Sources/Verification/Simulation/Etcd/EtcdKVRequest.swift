@@ -47,6 +47,16 @@ indirect enum EtcdKVRequest {
     }
   }
 
+  /// Whether the request is a range, or a transaction that has one in any branch.
+  var containsRange: Bool {
+    switch self {
+    case .range: true
+    case .put, .delete: false
+    case .transaction(_, let then, let otherwise):
+      (then + otherwise).contains(where: \.containsRange)
+    }
+  }
+
   var message: ProtobufMessage {
     var message = ProtobufMessage()
     switch self {
