@@ -161,8 +161,9 @@ package final class DataFiles: ReadableFiles, Sendable {
     }
   }
 
-  /// Zero-fills the next chunk of a file, then sleeps briefly so that log writes aren't starved.
+  /// Zero-fills the next chunk of a file.
   ///
+  /// Unless the fill is behind the log, it then sleeps briefly so that log writes aren't starved.
   /// Returns the progress to pass to the next call, or `nil` once the file is filled.
   func fill(
     _ name: String,
@@ -170,10 +171,13 @@ package final class DataFiles: ReadableFiles, Sendable {
     after progress: FillProgress?
   ) throws(DiskError) -> FillProgress? {
     do throws(SystemError) {
-      defer { Thread.sleep(for: .milliseconds(4)) }
       let fill = if let progress { progress } else { try beginFilling(name, byteCount: byteCount) }
       let logByteCount = recentLogByteCount.exchange(0, ordering: .relaxed)
-      return try fill.fillNextChunk(afterLogging: logByteCount) ? nil : fill
+      // The first count includes everything that was logged since the previous fill.
+      if progress != nil { fill.didLog(byteCount: logByteCount) }
+      if try fill.fillNextChunk() { return nil }
+      if !fill.isBehind { Thread.sleep(for: .milliseconds(4)) }
+      return fill
     } catch {
       throw DiskError("fill", name, error)
     }
@@ -244,6 +248,8 @@ final class FillProgress: Sendable {
   private let syncsChunks: Bool
   private let bytesWritten = Atomic(0)
   private let chunkByteCount = Atomic(256 << 10)
+  /// The number of bytes to fill before the next pause.
+  private let backlog = Atomic(0)
 
   fileprivate init(_ file: consuming File, byteCount: Int, syncsChunks: Bool = false) {
     self.file = file
@@ -251,11 +257,24 @@ final class FillProgress: Sendable {
     self.byteCount = byteCount
   }
 
+  var filledByteCount: Int { bytesWritten.load(ordering: .relaxed) }
+  var isBehind: Bool { backlog.load(ordering: .relaxed) > 0 }
+
+  /// Adds to the backlog, so that the file is ready before the log needs it.
+  ///
+  /// The file can be twice as large as the active segment, and the factor leaves a margin for that.
+  fileprivate func didLog(byteCount: Int) {
+    let unitCount = (4 * byteCount + Self.unit - 1) / Self.unit
+    backlog.add(unitCount * Self.unit, ordering: .relaxed)
+  }
+
   /// Fills the next chunk and returns whether the file is complete.
-  fileprivate func fillNextChunk(afterLogging logByteCount: Int = 0) throws(SystemError) -> Bool {
+  fileprivate func fillNextChunk() throws(SystemError) -> Bool {
     let start = bytesWritten.load(ordering: .relaxed)
     guard start < byteCount else { return true }
-    let limit = Self.chunkByteLimit(afterLogging: logByteCount)
+    // Filling delays log writes, so it only needs to stay well ahead of them. Without any, the log
+    // is either idle or waiting for this file.
+    let limit = isBehind ? backlog.load(ordering: .relaxed) : .max
     // New buffers are zero-initialized.
     let zeros = DiskBuffer(capacity: min(chunkByteCount.load(ordering: .relaxed), limit))
     let startTime = SystemClock.monotonicNanoseconds()
@@ -266,16 +285,9 @@ final class FillProgress: Sendable {
     let elapsed = SystemClock.monotonicNanoseconds() - startTime
     let next = Self.chunkByteCount(after: zeros.capacity, nanoseconds: elapsed)
     chunkByteCount.store(next, ordering: .relaxed)
+    if isBehind { backlog.subtract(zeros.byteCount, ordering: .relaxed) }
     bytesWritten.store(start + zeros.byteCount, ordering: .relaxed)
     return start + zeros.byteCount == byteCount
-  }
-
-  /// Returns the largest chunk to fill, given the size of the log writes since the previous one.
-  ///
-  /// Filling delays those writes, so it only needs to stay well ahead of them. Without any, the log
-  /// is either idle or waiting for this file.
-  static func chunkByteLimit(afterLogging byteCount: Int) -> Int {
-    byteCount == 0 ? .max : (2 * byteCount / unit + 1) * unit
   }
 
   /// Returns the size of the next chunk, given how long the previous one took.

@@ -1,3 +1,4 @@
+import Synchronization
 import Testing
 
 @testable import RoostDisk
@@ -14,8 +15,23 @@ import Testing
     #expect(byteCount == expected)
   }
 
-  @Test func fillStaysJustAheadOfLog() {
-    let limits = [0, 4096, 40 << 10, 1 << 20].map(FillProgress.chunkByteLimit)
-    #expect(limits == [.max, 64 << 10, 128 << 10, 33 << 16])
+  /// Regression test: large writes outran the fill, which made the leader's disk look stalled.
+  @Test func fillPausesOnlyOnceItIsAheadOfLog() throws {
+    let scratch = try ScratchDirectory()
+    let files = try DataFiles(inspecting: scratch.path)
+    var progress: FillProgress?
+    func byteCountUntilPause(afterLogging byteCount: Int) throws -> Int {
+      let start = progress?.filledByteCount ?? 0
+      files.recentLogByteCount.add(byteCount, ordering: .relaxed)
+      repeat {
+        progress = try files.fill("file", byteCount: 16 << 20, after: progress)
+      } while progress?.isBehind == true
+      return try #require(progress).filledByteCount - start
+    }
+    // The writes from before the fill don't show how fast the log is growing.
+    #expect(try byteCountUntilPause(afterLogging: 64 << 20) <= 1 << 20)
+    #expect(try byteCountUntilPause(afterLogging: 4096) == 64 << 10)
+    #expect(try byteCountUntilPause(afterLogging: 1 << 20) == 4 << 20)
+    #expect(try byteCountUntilPause(afterLogging: 0) <= 1 << 20)
   }
 }
