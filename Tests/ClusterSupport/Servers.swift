@@ -1,3 +1,4 @@
+import RoostBase
 package import RoostWire
 package import RoostClient
 import Foundation
@@ -381,6 +382,20 @@ package final class Servers {
       $0.leader != nil
     }
     return try #require(observed.leader)
+  }
+
+  /// Waits until a node has synced all committed entries, which it may apply before that.
+  package func waitForSync(
+    of node: Int,
+    sourceLocation: SourceLocation = #_sourceLocation
+  ) async throws {
+    try await eventually(sourceLocation: sourceLocation) {
+      (1...count).compactMap { try? WireClient(to: endpoint($0)).status() }
+    } satisfies: { states in
+      guard let leader = states.first(where: { $0.role == .leader }), leader.committed > .zero
+      else { return false }
+      return leader.members.contains { $0.id.rawValue == node && $0.matchIndex >= leader.committed }
+    }
   }
 
   private func agreedLeader(_ cluster: ClusterClient) async -> Int? {

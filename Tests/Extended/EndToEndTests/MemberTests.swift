@@ -104,7 +104,7 @@ import Testing
     let wipedNode = leader % 3 + 1
     let laggingNode = (leader + 1) % 3 + 1
     // The lagging node must know the membership to recognize the wiped node as a former member.
-    try await servers.waitForLog(of: laggingNode, toContain: "cluster members:")
+    try await servers.waitForSync(of: laggingNode)
     servers.crash(laggingNode)
     try await servers.client().put([1], [7])
     servers.crash(leader)

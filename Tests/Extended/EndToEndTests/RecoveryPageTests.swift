@@ -210,6 +210,7 @@ struct RecoveryPageTests {
   // Invariants: K13.
   @Test(.slow) func quorumRecoveryMatchesGuide() async throws {
     try await Self.withCluster { servers, terminal in
+      try await servers.waitForSync(of: 3)
       for node in 1...3 { servers.crash(node) }
       for node in 1...2 {
         try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(node)")
