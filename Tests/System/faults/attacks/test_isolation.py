@@ -166,7 +166,9 @@ def test_sends_large_lists_on_one_connection(leader, count, limit):
 
 
 def test_sends_list_of_one_gigabyte(leader):
-    leader.bench("fill --keys 10000 --value-bytes 100000 --clients 16")
+    # The fill saturates the shared disk, so it may move the leadership. etcd writes follow it.
+    leader.bench("fill --system etcd --keys 10000 --value-bytes 100000 --clients 16")
+    leader = Leader(leader.nodes)
     with leader.keeping_term():
         list_keys(GRPC(leader.port), min_bytes=10**9)
 
