@@ -173,7 +173,7 @@ import Testing
     let files = FileManager.default
     let directory = servers.directory
     try await servers.client().put("key", "old")
-    for node in 1...3 { _ = try await servers.client(of: [node]).get([1]) }
+    for node in 1...3 { try await servers.waitForSync(of: node) }
     for node in 1...2 {
       servers.crash(node)
       try files.removeItem(atPath: "\(directory)/d\(node)/admin.socket")

@@ -179,8 +179,10 @@ struct InitTests {
   @Test(.slow) func recoversQuorumWithUnchangedConfigs() async throws {
     let workspace = try Workspace()
     try workspace.createCluster(of: 3)
-    try workspace.expect("kvctl get greeting --endpoints \(workspace.address(3))", "hello")
-    try workspace.wipe([1, 2])
+    try workspace.wipe([1])
+    // This write can't commit until node 3 has synced its whole log.
+    try workspace.expect("kvctl put other value")
+    try workspace.wipe([2])
     workspace.crash([3])
     try workspace.expect("kvd \(workspace.options(of: 3)) --force-new-cluster --yes")
     try workspace.start([1, 2, 3])

@@ -157,7 +157,7 @@ import Testing
     // A restored cluster starts with a snapshot, so a restarted node has data without a leader.
     let servers = try Servers(3, ["--restore", source.directory + "/seed"])
     defer { servers.shutDown() }
-    _ = try await servers.client(of: [3]).get([1])
+    try await servers.waitForSync(of: 3)
     servers.crash(3)
     let session = KvctlSession(servers: servers)
     try session.require("kvctl put k v && kvctl backup create file && kvctl backup create file")
