@@ -56,16 +56,17 @@ def main_peer(row):
     return next(peer for peer in PEERS if peer in row.systems)
 
 
-def cell(result, row, column):
+def cell(result, row, column, peer=None):
     """Returns a cell's value, or `None` if it has no samples or any of its runs failed.
 
-    The machine's speed varies, so all of a row comes from one round: the one with the median ratio,
-    or the worse for Roost of the middle two. A system that had fewer rounds gets its own median.
+    The machine's speed varies, so all of a row comes from one round: the one with the median ratio
+    to `peer`, or the worse for Roost of the middle two. The default is the row's main peer. A
+    system that had fewer rounds gets its own median.
     """
     values = samples(result, row, column)
     if not values or None in values:
         return None
-    ours, theirs = samples(result, row, ROOST), samples(result, row, main_peer(row))
+    ours, theirs = samples(result, row, ROOST), samples(result, row, peer or main_peer(row))
     if not len(values) == len(ours) == len(theirs) or not all(ours + theirs):
         return statistics.median(values)
     ratios = [a / b if row.is_higher_better else b / a for a, b in zip(ours, theirs)]
@@ -86,7 +87,7 @@ def problems(results):
 
 
 def compare(result, row, peer):
-    ours, theirs = cell(result, row, ROOST), cell(result, row, peer)
+    ours, theirs = cell(result, row, ROOST, peer), cell(result, row, peer, peer)
     if ours is None or theirs is None:
         return Comparison(row, peer, ours, theirs, None, False)
     top, bottom = (ours, theirs) if row.is_higher_better else (theirs, ours)
@@ -222,7 +223,11 @@ def markdown(results):
             blocks.append("**Not measured.**")
     blocks += [
         "### Where Roost is slower",
-        "This list includes every result above in which Roost is behind, however slightly.",
+        wrap(
+            "This list includes every workload in which Roost is behind, however slightly. Each "
+            "entry is from the round with the median ratio to that system, so it can differ from "
+            "the table."
+        ),
         *loss_list(results),
     ]
     return "\n\n".join(blocks)

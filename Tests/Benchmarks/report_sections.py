@@ -102,7 +102,8 @@ SECTIONS = {
         "`Tests/Benchmarks/clients.py` calls each leader. The counterpart of the HTTP API is "
         "etcd's JSON gateway, and that of `kvctl get -r` is `etcdctl get`. etcd has no official "
         "client in either language, so it is called with less overhead: from Python with "
-        "`http.client`, and from Swift with `kvbench` on one connection.",
+        "`http.client`, and from Swift with `kvbench` on one connection. The Swift rows use 6,400 "
+        "keys for 3 s, so they can't be compared with the previous table.",
         [
             Row(label, workload, BOTH, "value", unit, protocol=protocol)
             for label, workload, unit, protocol in [

@@ -8,7 +8,7 @@
 #   PIDS         the server process IDs, in the same order
 # Append -tls to roost, roost-etcd, or etcd to encrypt both client and peer connections.
 # ROOST_BIN_DIR overrides the directory of Roost's programs.
-# Docs/reference/BENCHMARKS.md explains each system's configuration.
+# Docs/internals/BENCHMARKING.md explains each system's configuration.
 
 # shellcheck disable=SC2034 # The scripts that source this file use it.
 SYSTEMS="roost roost-etcd skeleton etcd34 etcd redis1 redis3 zookeeper"
