@@ -148,6 +148,21 @@ import Testing
     #expect(readCount > 5 && writeCount > 5)
   }
 
+  @Test func modelRejectsDeletionsByRejectedCalls() {
+    let (calls, record) = Self.history()
+    var count = 0
+    for (index, call) in calls.enumerated() {
+      guard case .replied(.delete(_, 1...), _) = call.outcome else { continue }
+      var forged = calls
+      forged[index].outcome = .unknown
+      #expect(EtcdModel.checkDeletions(forged, against: record) == nil, "\(call)")
+      forged[index].outcome = .rejected("required revision has been compacted")
+      #expect(EtcdModel.checkDeletions(forged, against: record) != nil, "\(call)")
+      count += 1
+    }
+    #expect(count > 0)
+  }
+
   @Test func watchCheckerNamesViolatedGuarantee() {
     func put(_ key: UInt8, at revision: UInt64, created: UInt64? = nil) -> WatchEvent.Change {
       let revisions = (Revision(created ?? revision), Revision(revision))

@@ -174,6 +174,8 @@ extension SimulatedCluster {
     checkGuest()
     if let problem = EtcdModel.check(etcdCalls, against: checker.record) {
       reportViolation("invalid etcd response", problem)
+    } else if let problem = EtcdModel.checkDeletions(etcdCalls, against: checker.record) {
+      reportViolation("unexplained deletion", problem)
     }
   }
 

@@ -291,7 +291,7 @@ final class EtcdClientDriver: TextClientDriver {
     }
     if usesLease, text.hasSuffix("lease not found") { return observeLease(exists: false) }
     // History is short in most runs, so it can even be compacted between the pages of a range.
-    // If the range is part of a transaction, `EtcdModel` checks that none of its puts took effect.
+    // If the range is part of a transaction, `EtcdModel` looks for its puts and deletions.
     if readsRange, text.hasSuffix("has been compacted") { return }
     if case .compaction = call.kind, text.hasSuffix("has been compacted") { return }
     // A disk can be full until the faults end, and the quota model checks the other rejections.

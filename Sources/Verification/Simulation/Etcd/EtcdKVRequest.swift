@@ -124,9 +124,9 @@ indirect enum EtcdKVResult: Equatable {
 }
 
 /// Random requests.
-///
-/// Only etcd clients write the keys that start with `x`.
 extension EtcdKVRequest {
+  /// The keys that these requests use, and that nothing else writes or deletes.
+  static let randomKeyRange = KeyRange(prefix: Array("x".utf8))
   /// The maximum number of operations in a transaction's branch, which ``QuotaModel`` relies on.
   private static let maxBranchLength: UInt64 = 3
   private static let keyCount: UInt64 = 8

@@ -45,6 +45,27 @@ struct EtcdModel {
     return nil
   }
 
+  /// Returns the first deletion that none of the run's calls can have caused, as a violation.
+  ///
+  /// A put's value identifies its call, but a deletion can only be attributed by elimination. A
+  /// call with an unknown outcome therefore accounts for every later deletion that it matches.
+  static func checkDeletions(_ calls: [RecordedEtcdCall], against record: ChangeRecord) -> String? {
+    var deletions = record.changes.filter {
+      $0.isRemoval && EtcdKVRequest.randomKeyRange.contains($0.entry.key)
+    }
+    for call in calls {
+      guard case .replied(let result, let revision) = call.outcome else { continue }
+      deletions.removeAll {
+        $0.entry.modified == revision && resultOfWrite(call, at: revision, record) == result
+      }
+    }
+    for call in calls {
+      guard case .unknown = call.outcome else { continue }
+      deletions.removeAll { resultOfWrite(call, at: $0.entry.modified, record) != nil }
+    }
+    return deletions.first.map { "\($0.traceDescription) matches no call that may have executed" }
+  }
+
   private static func check(
     _ call: RecordedEtcdCall,
     writtenAt revisions: [Revision],
