@@ -130,7 +130,7 @@ import Testing
   // Invariants: U11.
   @Test mutating func failuresDelayTheirAddressButNotTheirUser() throws {
     #expect(Self.token(in: try logIn("app", "secret")) != nil)
-    for _ in 0..<5 { #expect(try logIn("app", "wrong").contains("authentication failed")) }
+    for guess in 0..<5 { #expect(try logIn("app", "\(guess)").contains("authentication failed")) }
     let delayed = [try beginLogin("app", "wrong"), try beginLogin("app", "secret")]
     #expect(Self.token(in: try logIn("app", "secret", from: "10.0.0.2")) != nil)
     node.wait(seconds: 1)
@@ -144,7 +144,7 @@ import Testing
   @Test mutating func failuresDelayTheirWholeIPv6Network() throws {
     #expect(Self.token(in: try logIn("app", "secret")) != nil)
     for suffix in [":", ":1", ":1:2:3:4", "0:0:1::", ":2:0:0:1"] {
-      #expect(try logIn("app", "wrong", from: "2001:db8:" + suffix).contains("failed"))
+      #expect(try logIn("app", suffix, from: "2001:db8:" + suffix).contains("failed"))
     }
     for address in ["2001:db8:0:1::1", "2001::db8:1:2:3:4"] {
       #expect(Self.token(in: try logIn("app", "secret", from: address)) != nil)
@@ -152,8 +152,54 @@ import Testing
     #expect(try logIn("app", "secret", from: "2001:db8::9").isEmpty)
   }
 
+  // Invariants: U11.
+  @Test(arguments: [false, true])
+  mutating func repeatedOldPasswordDelaysNoOtherLogin(clientsLeave: Bool) throws {
+    try setPassword("new", of: "app", iterations: 600)
+    try setPassword("secret", of: "other")
+    for round in 0..<3 {
+      let clients = try (0..<20).map { _ in try beginLogin("app", "secret") }
+      for _ in 0..<2 { node.driver.turn(after: .microseconds(10)) }
+      // Until the first of these logins has failed, each one that leaves may be a guess.
+      let leavingCount = clientsLeave && round > 0 ? clients.count : 0
+      for id in clients.prefix(leavingCount) {
+        node.driver.server.didDisconnect(id, because: "reset")
+      }
+      node.settle()
+      for id in clients.dropFirst(leavingCount) {
+        #expect(node.takeText(on: id).contains("authentication failed"))
+      }
+      #expect(Self.token(in: try logIn("other", "secret")) != nil)
+      #expect(Self.token(in: try logIn("app", "new")) != nil)
+    }
+    try setPassword("secret", of: "app")
+    #expect(Self.token(in: try logIn("app", "secret")) != nil)
+  }
+
+  // Invariants: U11.
+  @Test mutating func repeatedGuessRevealsNothing() throws {
+    #expect(Self.token(in: try logIn("app", "secret")) != nil)
+    #expect(try logIn("app", "old", from: "10.0.0.2").contains("authentication failed"))
+    for guess in 0..<5 { #expect(try logIn("app", "\(guess)").contains("authentication failed")) }
+    #expect(try logIn("app", "0").contains("authentication failed"))
+    // Neither the right password nor another address's old one gets a quick answer.
+    for guess in ["secret", "old"] { #expect(try logIn("app", guess).isEmpty) }
+  }
+
+  @Test mutating func forgetsOldestOfManyFailedLogins() throws {
+    for guess in 0..<6 { _ = try beginLogin("app", "\(guess)") }
+    node.wait(seconds: 2)
+    for host in 0..<1019 {
+      let id = try beginLogin("app", "wrong", from: "10.1.\(host >> 8).\(host & 255)")
+      node.settle()
+      node.driver.server.didDisconnect(id, because: "reset")
+    }
+    #expect(try logIn("app", "1").contains("authentication failed"))
+    #expect(try logIn("app", "0").isEmpty)
+  }
+
   @Test mutating func delayedLoginOutlastsHandshakeTimeout() throws {
-    for _ in 0..<9 { _ = try beginLogin("app", "wrong") }
+    for guess in 0..<9 { _ = try beginLogin("app", "\(guess)") }
     node.settle()
     let id = try beginLogin("app", "secret")
     node.wait(seconds: 12)
@@ -172,8 +218,8 @@ import Testing
 
   @Test mutating func guessCountsEvenIfClientLeavesBeforeAnswer() throws {
     try setPassword("secret", of: "app", iterations: 600)
-    for _ in 0..<5 {
-      let id = try beginLogin("app", "wrong")
+    for guess in 0..<5 {
+      let id = try beginLogin("app", "\(guess)")
       for _ in 0..<2 { node.driver.turn(after: .microseconds(10)) }
       #expect(node.takeText(on: id).isEmpty)
       node.driver.server.didDisconnect(id, because: "reset")

@@ -8,6 +8,9 @@ import RoostWire
 /// stranger could otherwise lock out. A right password is remembered, so a fleet of clients costs
 /// one derivation. A client that gets no quick answer therefore knows that its guess was wrong, so
 /// the guess counts even if the client leaves.
+///
+/// A wrong password is remembered too. Clients with an old password repeat it indefinitely, which
+/// is no new guess, and must not delay the other clients behind their load balancer.
 struct PasswordChecker: Sendable {
   /// A connection's login and the password that it must match.
   struct Attempt: Sendable {
@@ -16,6 +19,21 @@ struct PasswordChecker: Sendable {
     let login: AuthenticationGate.Login
     let salt: PasswordSalt
     let credential: Credential
+  }
+
+  /// What determines the answer to an attempt, and who receives it.
+  ///
+  /// Without the origin, a quick rejection would reveal the old passwords of other hosts.
+  private struct Guess: Hashable, Sendable {
+    let origin: ClientOrigin
+    let fingerprint: Credential
+    let credential: Credential
+
+    init(_ attempt: Attempt) {
+      origin = attempt.origin
+      fingerprint = attempt.login.fingerprint
+      credential = attempt.credential
+    }
   }
 
   /// An origin that is queued for its next attempt.
@@ -34,6 +52,7 @@ struct PasswordChecker: Sendable {
   private static let penalty = Duration.seconds(2)
   /// The penalty that an origin may have without waiting, which allows five quick failures.
   private static let toleratedPenaltyNanoseconds: UInt64 = 8_000_000_000
+  private static let maxWrongGuessCount = 1024
 
   /// The time at which ``advance(now:_:)`` has work.
   private(set) var nextDeadline = Instant.distantFuture
@@ -48,6 +67,12 @@ struct PasswordChecker: Sendable {
   private var penalizedOrigins = FIFOQueue<ClientOrigin>()
   /// The tokens of the logins that have succeeded, keyed by their fingerprints.
   private var tokens: [Credential: [UInt8]] = [:]
+  private var wrongGuesses: Set<Guess> = []
+  /// The elements of ``wrongGuesses``, oldest first.
+  private var wrongGuessOrder = FIFOQueue<Guess>()
+
+  /// Returns whether the attempt's origin has already been told that this password is wrong.
+  func isRepeatedFailure(_ attempt: Attempt) -> Bool { wrongGuesses.contains(Guess(attempt)) }
 
   /// Returns the token for a remembered password from an origin that needn't wait, and otherwise
   /// queues the attempt.
@@ -81,6 +106,7 @@ struct PasswordChecker: Sendable {
         continue
       }
       if let token = rememberedToken(for: attempt) { return finish(attempt, token, now: now) }
+      if isRepeatedFailure(attempt) { return finish(attempt, nil, now: now) }
       let name = attempt.login.name
       let secret = attempt.login.secret
       current = (attempt, attempt.salt.derivation(user: name, password: secret))
@@ -89,6 +115,7 @@ struct PasswordChecker: Sendable {
     else { return nil }
     guard Credential(token: token.span) == attempt.credential else {
       penalize(attempt.origin, now: now)
+      rememberFailure(of: attempt)
       return finish(attempt, nil, now: now)
     }
     tokens[attempt.login.fingerprint] = token
@@ -97,9 +124,11 @@ struct PasswordChecker: Sendable {
 
   /// Forgets the waiting attempt of a closed connection, if it has one.
   mutating func didClose(_ id: ConnectionID, now: Instant) {
-    guard let origin = waitingAttempts[id]?.origin else { return }
+    guard let attempt = waitingAttempts[id] else { return }
     // Only the first attempt could have had a quick answer.
-    if waiting[origin]?.first == id { penalize(origin, now: now) }
+    if waiting[attempt.origin]?.first == id, !isRepeatedFailure(attempt) {
+      penalize(attempt.origin, now: now)
+    }
     _ = takeAttempt(of: id)
   }
 
@@ -112,6 +141,14 @@ struct PasswordChecker: Sendable {
   private func rememberedToken(for attempt: Attempt) -> [UInt8]? {
     guard let token = tokens[attempt.login.fingerprint] else { return nil }
     return Credential(token: token.span) == attempt.credential ? token : nil
+  }
+
+  private mutating func rememberFailure(of attempt: Attempt) {
+    if wrongGuesses.count == Self.maxWrongGuessCount, let oldest = wrongGuessOrder.popFirst() {
+      wrongGuesses.remove(oldest)
+    }
+    wrongGuesses.insert(Guess(attempt))
+    wrongGuessOrder.append(Guess(attempt))
   }
 
   private mutating func penalize(_ origin: ClientOrigin, now: Instant) {
