@@ -40,7 +40,7 @@ struct Backups: Sendable {
   private struct ActiveBackup: Sendable {
     let id: UInt64
     var stream: any BackupSource
-    /// The memory that the state used when the backup began.
+    /// The memory that the state used when the backup began, or the save that was then running.
     let stateByteCount: Int
     /// The connection of an etcd client, which can't continue on another one.
     let owner: ConnectionID?
@@ -225,7 +225,9 @@ extension Server {
       let id = context.random.next()
       let stream = makeStream(of: copy, inEtcdFormat: client.exportsSnapshot)
       let owner = client.exportsSnapshot ? ConnectionID(token: client.connection) : nil
-      backups.begin(id, stream, owner: owner, stateByteCount: copy.state.memoryByteCount, now: now)
+      // The copy also keeps the records that a running save has retained so far.
+      let byteCount = replica.stateByteCountBeforeSave ?? copy.state.memoryByteCount
+      backups.begin(id, stream, owner: owner, stateByteCount: byteCount, now: now)
       let start = BackupStart(
         id: id,
         revision: copy.state.revision,

@@ -23,6 +23,8 @@ package struct InMemoryNode: Sendable {
   package private(set) var now = Instant(nanoseconds: 1_000_000_000)
   /// Whether disk writes stay pending.
   package var isDiskStalled = false
+  /// Whether snapshots are saved at once, as opposed to never.
+  package var finishesSaves = true
   /// Whether to trap after a turn that breaks one of the server's invariants.
   package var checksInvariants = true
   /// The number of sent bytes to report as unacknowledged by the peer's TCP stack.
@@ -124,7 +126,7 @@ package struct InMemoryNode: Sendable {
       let total = count + self[id].unsent.count
       server.didInspect(id, unacknowledgedByteCount: count, bufferByteCount: total)
     case .store(.write(let write)): completions.append(.persisted(write.ticket))
-    case .store(.save(let snapshot)):
+    case .store(.save(let snapshot)) where finishesSaves:
       let descriptor = SnapshotDescriptor(metadata: snapshot.mark, byteCount: 1, checksum: 0)
       completions.append(.saved(descriptor))
     case .store(.compute(let body)): completions.append(body())

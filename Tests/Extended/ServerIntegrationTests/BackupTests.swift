@@ -171,6 +171,35 @@ import Testing
     guard case .part = other else { throw UnexpectedReply(reply: other) }
   }
 
+  /// The store has 45 MB, so a snapshot of it wouldn't fit beside the 190 MiB in use.
+  @Test(arguments: [
+    (overwrittenCount: 0, isDuringSave: false, isCanceled: false),
+    (overwrittenCount: 8, isDuringSave: false, isCanceled: false),
+    (overwrittenCount: 24, isDuringSave: false, isCanceled: true),
+    (overwrittenCount: 8, isDuringSave: true, isCanceled: false),
+    (overwrittenCount: 24, isDuringSave: true, isCanceled: true),
+  ])
+  func cancelsBackupThatLeavesNoRoomForSnapshot(
+    overwrittenCount: Int,
+    isDuringSave: Bool,
+    isCanceled: Bool
+  ) throws {
+    var node = try SingleNode()
+    let client = try node.connect()
+    for index in 0..<90 { try node.run(.put("k\(index)", byteCount: 500_000)) }
+    // A backup that begins during a save keeps the records that the save has retained so far.
+    node.driver.node.finishesSaves = false
+    if isDuringSave { node.driver.server.replica.requestSnapshot() }
+    let earlyStart = isDuringSave ? nil : try Self.begin(on: client, of: &node.driver)
+    node.settle()
+    for index in 0..<overwrittenCount { try node.run(.put("k\(index)", byteCount: 500_000)) }
+    let start = try earlyStart ?? Self.begin(on: client, of: &node.driver)
+
+    node.driver.server.didMeasureMemory(190 << 20, of: MemoryBudget(processByteCount: 256 << 20))
+    let reply = try Self.send(.part(of: start.id, from: 0), on: client, of: &node.driver)
+    if case .part = reply { #expect(!isCanceled) } else { #expect(isCanceled, "\(reply)") }
+  }
+
   @Test func loadingSnapshotCancelsAndRejectsBackups() throws {
     var state = ReplicatedState()
     try state.execute(.put("k"))

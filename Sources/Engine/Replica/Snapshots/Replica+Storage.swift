@@ -103,7 +103,7 @@ extension Replica {
       return effects.warnings.append("cannot save a snapshot: \(obstacle)")
     }
     disk.didBeginSave(estimate: state.estimatedSnapshotByteCount)
-    snapshotScheduler.beginSave(isRepair: isRepair)
+    snapshotScheduler.beginSave(isRepair: isRepair, stateByteCount: state.memoryByteCount)
     effects.enqueue(.save(makeSnapshot(at: mark)))
     scheduleMaintenance()
   }
@@ -151,6 +151,9 @@ extension Replica {
 
   /// Whether a local snapshot is being saved.
   package var isSavingSnapshot: Bool { snapshotScheduler.isSaving }
+
+  /// The memory that the state used when that save began, or `nil` if there is none.
+  package var stateByteCountBeforeSave: Int? { snapshotScheduler.stateByteCountBeforeSave }
 
   /// The snapshot status to report to the leader.
   var snapshotProgress: PeerReport.SnapshotStatus {

@@ -11,7 +11,8 @@ struct SnapshotScheduler: Sendable {
   var repairIndex: LogIndex?
   /// The backoff for incoming snapshots after one is rejected.
   var receiveBackoff = SnapshotBackoff()
-  private(set) var isSaving = false
+  /// The memory that the state used when the running save began, or `nil` if none is running.
+  private(set) var stateByteCountBeforeSave: Int?
   /// The number of saves that have failed since the last successful one.
   private var failureCount = 0
   /// The log bytes applied since the last save began.
@@ -29,6 +30,7 @@ struct SnapshotScheduler: Sendable {
   init(threshold: Int) { self.threshold = threshold }
 
   var newestIndex: LogIndex { newest.index }
+  var isSaving: Bool { stateByteCountBeforeSave != nil }
 
   /// Whether the log is so long that this node should stop waiting for the leader's permission.
   var isOverdue: Bool { appliedByteCount >= 3 * interval }
@@ -70,9 +72,9 @@ struct SnapshotScheduler: Sendable {
     return !isPostponed
   }
 
-  mutating func beginSave(isRepair: Bool = false) {
+  mutating func beginSave(isRepair: Bool = false, stateByteCount: Int = 0) {
     byteCountBeforeRepair = isRepair ? appliedByteCount : nil
-    isSaving = true
+    stateByteCountBeforeSave = stateByteCount
     isRequested = false
     isPostponed = false
     appliedByteCount = 0
@@ -80,7 +82,7 @@ struct SnapshotScheduler: Sendable {
   }
 
   mutating func didSave(_ snapshot: SnapshotDescriptor) {
-    isSaving = false
+    stateByteCountBeforeSave = nil
     failureCount = 0
     let index = snapshot.metadata.index
     if index >= newest.index { newest = (index, Int(snapshot.byteCount)) }
@@ -92,7 +94,7 @@ struct SnapshotScheduler: Sendable {
   /// off, since each may write the entire state.
   mutating func didFailToSave(now: Instant) {
     guard isSaving else { return }
-    isSaving = false
+    stateByteCountBeforeSave = nil
     failureCount += 1
     retryTime = now.advanced(by: .seconds(failureCount <= 30 ? 1 : 8))
     // A repair that keeps failing must not postpone the regular snapshots.

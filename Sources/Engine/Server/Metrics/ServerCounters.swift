@@ -88,8 +88,11 @@ extension Server {
     // Connections give way to the store, so they never cause writes to be rejected.
     let rest = fitState(in: budget, processByteCount: byteCount)
     replica.memoryPressure = budget.pressure(at: rest, after: previous)
-    if replica.memoryPressure >= .high {
-      // A backup keeps the records that were overwritten since it began in memory.
+    // A backup keeps the records that were overwritten since it began in memory. A snapshot that
+    // begins later keeps them too, and then up to a whole state, so there must be room for that.
+    let peakDuringSave = rest + Int(replica.state.footprint)
+    let isSaveAtRisk = budget.pressure(at: peakDuringSave, after: .normal) == .exhausted
+    if replica.memoryPressure >= .high || isSaveAtRisk {
       let limit = replica.state.memoryByteCount - budget.bufferByteCount / 2
       backups.cancel(startedBelow: limit, because: "it is short of memory; retry on another node")
     }
