@@ -119,6 +119,9 @@ extension Float: Storable {}
 extension Double: Storable {}
 extension Duration: Storable {}
 
+// Because of this conformance, a call that decodes must take its type as an argument without a
+// default. Where the result is used as a `Value?`, Swift would otherwise infer `Value?` as the type
+// to decode, and read the string "null" as `nil`.
 extension Optional: Storable where Wrapped: Storable {
   /// Appends `null` for `nil`, and otherwise the wrapped value's own encoding.
   ///

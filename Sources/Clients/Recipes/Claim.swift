@@ -36,7 +36,7 @@ public struct Claim: Sendable {
   }
 
   /// Returns the current owner, or `nil` if the name is unclaimed.
-  public func owner() async throws -> String? { try await space.get(name)?.value }
+  public func owner() async throws -> String? { try await space.get(name, as: String.self)?.value }
 
   /// Withdraws the claim, regardless of who owns it.
   ///

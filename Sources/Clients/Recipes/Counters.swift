@@ -27,7 +27,7 @@ public struct SharedCounter: Sendable {
   public func add(_ amount: Int = 1) async throws -> Int { try await space.add(amount, to: key) }
 
   /// Returns the current value, or 0 if the counter has never been set.
-  public func value() async throws -> Int { try await space.get(key)?.value ?? 0 }
+  public func value() async throws -> Int { try await space.get(key, as: Int.self)?.value ?? 0 }
 
   /// Atomically sets the counter if it has the expected value.
   ///
@@ -38,7 +38,7 @@ public struct SharedCounter: Sendable {
   /// - Throws: `RoostError` if the request fails.
   public func change(from expected: Int, to newValue: Int) async throws -> Bool {
     try await space.atomically { transaction in
-      guard try await transaction.get(key) ?? 0 == expected else { return false }
+      guard try await transaction.get(key, as: Int.self) ?? 0 == expected else { return false }
       transaction.put(key, newValue, expiration: .kept)
       return true
     }
@@ -62,7 +62,9 @@ public struct SharedMap<Value: Storable>: Sendable {
   }
 
   /// Returns the value for `key`, or `nil` if the key doesn't exist.
-  public func get(_ key: Key) async throws -> Value? { try await space.get(key)?.value }
+  public func get(_ key: Key) async throws -> Value? {
+    try await space.get(key, as: Value.self)?.value
+  }
 
   /// Stores `value` for `key`, replacing any existing value.
   public func set(_ key: Key, to value: Value) async throws { try await space.put(key, value) }
@@ -106,8 +108,8 @@ public struct SharedMap<Value: Storable>: Sendable {
   public func count() async throws -> Int { try await space.count() }
 
   /// A consistent snapshot of all entries, in key order.
-  public var entries: Entries<Value> { space.entries() }
+  public var entries: Entries<Value> { space.entries(as: Value.self) }
 
   /// Returns a local copy of the map that is updated automatically.
-  public func mirror() async throws -> KeyMirror<Value> { try await space.mirror() }
+  public func mirror() async throws -> KeyMirror<Value> { try await space.mirror(as: Value.self) }
 }

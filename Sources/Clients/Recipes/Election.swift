@@ -51,11 +51,15 @@ public struct Election<Candidate: Storable>: Sendable {
   }
 
   /// Returns the current leader, or `nil` if there is none.
-  public func leader() async throws -> Candidate? { try await space.get("leader")?.value }
+  public func leader() async throws -> Candidate? {
+    try await space.get("leader", as: Candidate.self)?.value
+  }
 
   /// A sequence that yields the current leader and then each new leader.
   ///
   /// The element is `nil` while there is no leader. Terms are skipped only if their history is
   /// compacted before they are delivered.
-  public var leaders: CurrentValues<Candidate> { space.values(of: "leader", coalescing: false) }
+  public var leaders: CurrentValues<Candidate> {
+    space.values(of: "leader", as: Candidate.self, coalescing: false)
+  }
 }

@@ -32,7 +32,9 @@ public struct MembershipGroup<Member: Storable>: Sendable {
   /// Returns an automatically updated local copy of the members, keyed by name.
   ///
   /// Members whose metadata can't be decoded are listed in the mirror's `unreadable` property.
-  public func members() async throws -> KeyMirror<Member> { try await space.mirror() }
+  public func members() async throws -> KeyMirror<Member> {
+    try await space.mirror(as: Member.self)
+  }
 
   /// Joins the group for the duration of `body`.
   ///

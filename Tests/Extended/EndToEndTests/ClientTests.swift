@@ -78,7 +78,7 @@ import Testing
     func exerciseOperations(in keyspace: some Keyspace) async throws -> [Key] {
       try await keyspace.put("a", 1)
       let changes = try await keyspace.watch(.key("b"), as: Int.self)
-      try await keyspace.atomically { $0.add(try await $0.get("a") ?? 0, to: "b") }
+      try await keyspace.atomically { $0.add(try await $0.get("a", as: Int.self) ?? 0, to: "b") }
       var request = TransactionRequest()
       request.require(.exists("b"))
       request.put("c", 3)

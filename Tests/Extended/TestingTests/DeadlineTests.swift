@@ -104,7 +104,7 @@ import Testing
       writer.cancel()
       #expect(await writer.failure is CancellationError)
       try await test.sleep(1)
-      #expect(try await test.cluster.get("k")?.value == 1)
+      #expect(try await test.cluster.get("k", as: Int.self)?.value == 1)
     }
   }
 

@@ -177,7 +177,7 @@ import Testing
         }
       }
       #expect(await pool.failureCode == .closed)
-      #expect(try await test.cluster.get("done")?.value == 2)
+      #expect(try await test.cluster.get("done", as: Int.self)?.value == 2)
       #expect(try await WorkQueue<Int>("w", in: test.cluster).next { $0.attempt } == 1)
     }
   }

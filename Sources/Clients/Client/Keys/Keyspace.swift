@@ -312,7 +312,7 @@ extension Keyspace {
   ///   decoded.
   public func get<Value: Storable>(
     _ key: Key,
-    as type: Value.Type = Value.self,
+    as type: Value.Type,
     consistency: ReadConsistency = .linearizable,
     at revision: StoreRevision? = nil
   ) async throws -> Entry<Value>? {
@@ -335,7 +335,7 @@ extension Keyspace {
   /// - Returns: An asynchronous sequence that fetches entries on demand.
   public func entries<Value: Storable>(
     _ keys: Keys = .all,
-    as type: Value.Type = Value.self,
+    as type: Value.Type,
     reversed: Bool = false,
     consistency: ReadConsistency = .linearizable,
     at revision: StoreRevision? = nil

@@ -60,13 +60,17 @@ public struct Transaction: Sendable {
   /// - Throws: ``RoostError`` if the request fails.
   public mutating func get<Value: Storable>(
     _ key: Key,
-    as type: Value.Type = Value.self
+    as type: Value.Type
   ) async throws -> Value? {
     guard let bytes = try await bytes(of: key) else { return nil }
-    return try decode(bytes, of: key)
+    return try decode(bytes, as: type, of: key)
   }
 
-  private func decode<Value: Storable>(_ bytes: [UInt8], of key: Key) throws -> Value {
+  private func decode<Value: Storable>(
+    _ bytes: [UInt8],
+    as _: Value.Type,
+    of key: Key
+  ) throws -> Value {
     do { return try Value(decoding: bytes) } catch {
       let message = "cannot decode the value of '\(path(key))' as \(Value.self): \(error)"
       throw RoostError(.unreadable, message)
@@ -119,7 +123,7 @@ public struct Transaction: Sendable {
   /// - Throws: ``RoostError`` if the request fails.
   public mutating func entries<Value: Storable>(
     _ keys: Keys = .all,
-    as type: Value.Type = Value.self
+    as type: Value.Type
   ) async throws -> [Item<Value>] {
     var values: [Key: [UInt8]] = [:]
     var remainingKeys = keys.within(prefix)
@@ -145,7 +149,7 @@ public struct Transaction: Sendable {
       values[key] = try await bytes(of: key)
     }
     return try values.sorted { $0.key < $1.key }
-      .map { Item(key: $0.key, value: try decode($0.value, of: $0.key)) }
+      .map { Item(key: $0.key, value: try decode($0.value, as: type, of: $0.key)) }
   }
 
   /// Counts the keys in a range.

@@ -76,7 +76,7 @@ extension Keyspace {
   /// - Returns: An asynchronous sequence of the key's entries.
   public func values<Value: Storable>(
     of key: Key,
-    as type: Value.Type = Value.self,
+    as type: Value.Type,
     coalescing: Bool = true
   ) -> CurrentValues<Value> {
     let space = Namespace(cluster: cluster, prefix: prefix)

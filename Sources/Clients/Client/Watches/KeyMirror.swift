@@ -245,7 +245,7 @@ extension Keyspace {
   /// - Throws: ``RoostError`` if the initial read fails.
   public func mirror<Value: Storable>(
     _ keys: Keys = .all,
-    as type: Value.Type = Value.self
+    as type: Value.Type
   ) async throws -> KeyMirror<Value> {
     let core = MirrorCore<Value>(cluster, below: prefix, keys.within(prefix))
     try await core.load()

@@ -172,7 +172,7 @@ extension Keyspace {
   /// - Throws: ``RoostError`` if the current revision can't be read or the client is closed.
   public func watch<Value: Storable>(
     _ keys: Keys = .all,
-    as type: Value.Type = Value.self,
+    as type: Value.Type,
     after revision: StoreRevision? = nil,
     options: WatchOptions = WatchOptions()
   ) async throws -> Watch<Value> {
