@@ -41,7 +41,7 @@ import Testing
           "\(page): unknown cluster.sh command '\(subcommand)'"
         )
       case "swift", "git", "cd", "curl", "export", "source", "kill", "for", "while", "do", "done",
-        "mkdir", "eval", "mv", "python3", "pip", "pytest":
+        "mkdir", "eval", "mv", "python3", "pip", "pytest", "unset":
         continue
       default:
         let path = String(executable)
