@@ -23,7 +23,9 @@ for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/p
 done
 
 containerd --config containerd.toml &
+# ctr fails at once if containerd has bound its socket, but isn't listening yet.
+until ctr version >/dev/null 2>&1; do sleep 1; done
 for archive in "${@:2}"; do
-  ctr --connect-timeout 2m --namespace k8s.io images import "$archive"
+  ctr --namespace k8s.io images import "$archive"
 done
 kubelet --config kubelet.yaml --kubeconfig "$KUBECONFIG" --node-ip "$1"
