@@ -28,7 +28,10 @@ fi
 work_dir=$(mktemp -d)
 trap 'rm -rf "$work_dir"' EXIT
 root=$work_dir/debian/roost
-install -D -s -t "$root/usr/bin" "$bin_dir/kvd" "$bin_dir/kvctl"
+install -D -t "$root/usr/bin" "$bin_dir/kvd" "$bin_dir/kvctl"
+strip "$root/usr/bin/kvctl"
+# A crash report takes the names of functions from the symbol table.
+strip --strip-debug "$root/usr/bin/kvd"
 cd "$root"
 PATH=$root/usr/bin:$PATH
 version=$(kvctl version)

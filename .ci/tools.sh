@@ -48,13 +48,13 @@ need_incident_tools() {
 
 need_deploy_tools() {
   need git openssl ip:iproute2 pgrep:procps ssh-keygen:openssh-client dpkg-shlibdeps:dpkg-dev \
-    systemd-nspawn:systemd-container mmdebstrap chromium certutil:libnss3-tools faketime
+    systemd-nspawn:systemd-container mmdebstrap chromium certutil:libnss3-tools faketime clang
   install_once "$tools/debian" mmdebstrap --quiet --variant=apt bookworm "$tools/debian" \
     --include=systemd-sysv,dbus,openssh-server,openssl,curl,cron,procps,man-db,prometheus
 }
 
 need_image_tools() {
-  need curl podman crun slirp4netns chromium
+  need curl podman crun slirp4netns chromium clang
   need_image_builder
 }
 

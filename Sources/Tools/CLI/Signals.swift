@@ -30,6 +30,15 @@ package enum Signals {
   /// Ignores SIGHUP until `hangUps()` is called.
   package static func ignoreHangUps() { signal(SIGHUP, SIG_IGN) }
 
+  /// Makes a fatal signal print a backtrace to standard error and end the process.
+  ///
+  /// A debug build keeps Swift's crash handler, which also prints source lines.
+  package static func reportCrashes() {
+    #if !DEBUG
+    roost_report_crashes()
+    #endif
+  }
+
   /// Discards the signals that a parent relays, without making a child ignore them.
   package static func discardRelayedSignals() {
     for signalNumber in [SIGINT, SIGTERM, SIGHUP, SIGUSR1, SIGUSR2, SIGQUIT] {

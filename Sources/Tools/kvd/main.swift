@@ -9,6 +9,7 @@ import RoostPlatform
 
 Memory.retainFreedMemory()
 StandardStreams.openIfClosed()
+Signals.reportCrashes()
 Signals.ignoreBrokenPipes()
 Signals.ignoreFileSizeLimit()
 // `systemctl reload` sends SIGHUP, which must not kill a node that is starting or has no TLS.

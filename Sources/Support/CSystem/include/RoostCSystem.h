@@ -61,6 +61,9 @@ int roost_spawn(char *const *argv, char *const *envp, int new_group, int *proces
 /// terminal, or -1 if it is unknown.
 void roost_catch_signal(int number, void (*handler)(int number, int sender));
 
+/// Makes a fatal signal print a backtrace to standard error and end the process (Linux only).
+void roost_report_crashes(void);
+
 /// Forks a process that blocks all but `count` signals, and returns a close-on-exec socket to it.
 /// The process reports each signal as a 64-bit integer with the sender in the upper half, and exits
 /// when the socket is shut down.

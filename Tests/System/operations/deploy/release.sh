@@ -43,7 +43,7 @@ for archive in *.tar.gz; do tar -xf "$archive"; done
 for program in kvd kvctl; do
   binary=roost-$version-linux-$(uname -m)/bin/$program
   [[ $("$binary" --version) == "$program $version" ]] || fail "$binary has the wrong version"
-  [[ $(readelf --sections "$binary") != *.symtab* ]] || fail "$binary isn't stripped"
+  [[ $(readelf --sections "$binary") != *.debug_* ]] || fail "$binary isn't stripped"
   grep -aoE 'Docs/[A-Za-z/]+\.md' "$binary" | while read -r page; do
     [[ -f ${binary%/bin/*}/share/doc/roost/$page ]] || fail "$page isn't in the binary archive"
   done

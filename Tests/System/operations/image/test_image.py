@@ -5,6 +5,7 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import tarfile
 from pathlib import Path
 
@@ -13,6 +14,7 @@ import pytest
 from support.browser import expect, open_tab
 from support.node_processes import BIN, ROOT
 
+from ..crashes import EXIT_TIMEOUT, TRAP_SIGNAL, build_trap_library, check_report, check_trap_report
 from ..deploy.guide import read_sections
 from ..images import (
     BUILD,
@@ -146,9 +148,31 @@ def check_development_node():
     assert run("podman", "wait", "default").stdout.strip() == "0", "SIGTERM didn't stop the node"
 
 
+def check_crashes():
+    """Crashes a node that is its container's first process, which can't kill itself."""
+
+    def log_after_exit(name, number):
+        status = run("podman", "wait", name, timeout=EXIT_TIMEOUT).stdout
+        assert int(status) == 128 + number
+        return run("podman", "logs", name).stdout
+
+    build_trap_library("trap.so")
+    trap = ["-v", "./trap.so:/trap.so", "-e", "LD_PRELOAD=/trap.so", "-e", "TRAP_FILE=/data/trap"]
+    start_node("trapped", [*trap, "roost", "--dev"])
+    assert run("podman", "exec", "trapped", "kvctl", "get", "greeting").stdout.strip() == "hello"
+    # The container may end before this command does.
+    run("podman", "exec", "trapped", "touch", "/data/trap", check=False)
+    check_trap_report(log_after_exit("trapped", TRAP_SIGNAL))
+
+    start_node("aborted", ["roost", "--dev"])
+    run("podman", "kill", "--signal=ABRT", "aborted")
+    check_report(log_after_exit("aborted", signal.SIGABRT), signal.SIGABRT)
+
+
 @isolated(keeps_network=True)
 @pytest.mark.requires(
-    "buildah", "chromium", "crun", "curl", "ip", "podman", "slirp4netns", modules=["playwright"]
+    *("buildah", "chromium", "clang", "crun", "curl", "ip", "podman", "slirp4netns"),
+    modules=["playwright"],
 )
 def test_image_builds_runs_and_merges():
     run("mount", "-t", "cgroup2", "cgroup2", CGROUPS)
@@ -163,6 +187,8 @@ def test_image_builds_runs_and_merges():
     check_documentation(mount("roost"))
     step("run a development node")
     check_development_node()
+    step("crash a node")
+    check_crashes()
     step("create certificates")
     check_setup()
     step("merge two architectures")
