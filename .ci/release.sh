@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Builds a release from a tag: source and binary archives, the Debian package, and checksums.
+# Builds a release from a tag: source and binary archives, the Debian package, an unstripped kvd,
+# and checksums.
 # usage: .ci/release.sh TAG [OUTPUT_DIR]
 # TAG must be v followed by the version, such as v1.2.3. Only the tag's files are used, regardless
 # of the working tree. OUTPUT_DIR (default: .build/release-TAG) must not exist. Requires git and
@@ -43,6 +44,10 @@ dpkg-deb --extract "$package" "$work_dir/package"
 mv "$work_dir/package/usr" "$work_dir/$binary_name"
 tar -C "$work_dir" --owner=0 --group=0 --numeric-owner --sort=name --mtime="@$SOURCE_DATE_EPOCH" \
   -czf "$artifacts/$binary_name.tar.gz" "$binary_name"
+
+# Its debug information turns the addresses in a crash report into source lines.
+gzip -n <"${ROOST_BIN_DIR:-$work_dir/$name/.build/package/release}/kvd" \
+  >"$artifacts/$binary_name-kvd-unstripped.gz"
 
 (cd "$artifacts" && sha256sum -- * >SHA256SUMS)
 mkdir -p "$(dirname "$output_dir")"

@@ -37,7 +37,8 @@ expect_error "already exists" "v$version" out
 
 cd out
 sha256sum --check --strict SHA256SUMS
-[[ $(wc -l <SHA256SUMS) == 3 ]] || fail "expected checksums of two archives and a package"
+[[ $(wc -l <SHA256SUMS) == 4 ]] || fail "expected checksums of two archives, a package, and kvd"
+zcmp "roost-$version-linux-$(uname -m)-kvd-unstripped.gz" "$ROOST_BIN_DIR/kvd"
 [[ $(dpkg-deb --field roost_*.deb Version) == "${version/-/\~}" ]] || fail "wrong package version"
 for archive in *.tar.gz; do tar -xf "$archive"; done
 for program in kvd kvctl; do
