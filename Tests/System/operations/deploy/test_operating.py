@@ -118,6 +118,8 @@ class Walkthrough:
         vault = Machine(self.network, "vault", ["prometheus"])
         self.follow(blocks)
         self.output(r"sed -i 's/^0 \* /* * /' /etc/cron.d/roost-backup")
+        # cron misses an edit if it has read the file earlier in the same second.
+        self.output("systemctl restart cron")
         eventually("cron has taken a backup", self.last_backup_time)
         self.output(r"sed -i 's/^30 /* /' /etc/cron.d/roost-copy")
         check = 'scp "vault:roost/$(ssh vault ls roost | head -1)" copy && kvctl backup check copy'
