@@ -180,22 +180,23 @@ import Testing
   @Test mutating func repeatedGuessRevealsNothing() throws {
     #expect(Self.token(in: try logIn("app", "secret")) != nil)
     #expect(try logIn("app", "old", from: "10.0.0.2").contains("authentication failed"))
-    for guess in 0..<5 { #expect(try logIn("app", "\(guess)").contains("authentication failed")) }
-    #expect(try logIn("app", "0").contains("authentication failed"))
-    // Neither the right password nor another address's old one gets a quick answer.
-    for guess in ["secret", "old"] { #expect(try logIn("app", guess).isEmpty) }
+    // Another address's old password counts as a guess.
+    for guess in ["old", "1", "2", "3", "4"] {
+      #expect(try logIn("app", guess).contains("authentication failed"))
+    }
+    for guess in ["old", "secret"] { #expect(try logIn("app", guess).isEmpty) }
   }
 
   @Test mutating func forgetsOldestOfManyFailedLogins() throws {
-    for guess in 0..<6 { _ = try beginLogin("app", "\(guess)") }
-    node.wait(seconds: 2)
-    for host in 0..<1019 {
+    for guess in 0..<4 { _ = try logIn("app", "\(guess)") }
+    for host in 0..<1021 {
       let id = try beginLogin("app", "wrong", from: "10.1.\(host >> 8).\(host & 255)")
       node.settle()
       node.driver.server.didDisconnect(id, because: "reset")
     }
-    #expect(try logIn("app", "1").contains("authentication failed"))
-    #expect(try logIn("app", "0").isEmpty)
+    // The fifth guess delays the address.
+    for guess in ["1", "2", "3", "0"] { #expect(try logIn("app", guess).contains("failed")) }
+    #expect(try logIn("app", "secret").isEmpty)
   }
 
   @Test mutating func delayedLoginOutlastsHandshakeTimeout() throws {

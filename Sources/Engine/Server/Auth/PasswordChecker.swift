@@ -10,7 +10,8 @@ import RoostWire
 /// the guess counts even if the client leaves.
 ///
 /// A wrong password is remembered too. Clients with an old password repeat it indefinitely, which
-/// is no new guess, and must not delay the other clients behind their load balancer.
+/// is no new guess, and must not delay the other clients behind their load balancer. A repeat still
+/// waits out its origin's delay, or a guesser there could search for those old passwords quickly.
 struct PasswordChecker: Sendable {
   /// A connection's login and the password that it must match.
   struct Attempt: Sendable {
@@ -70,9 +71,6 @@ struct PasswordChecker: Sendable {
   private var wrongGuesses: Set<Guess> = []
   /// The elements of ``wrongGuesses``, oldest first.
   private var wrongGuessOrder = FIFOQueue<Guess>()
-
-  /// Returns whether the attempt's origin has already been told that this password is wrong.
-  func isRepeatedFailure(_ attempt: Attempt) -> Bool { wrongGuesses.contains(Guess(attempt)) }
 
   /// Returns the token for a remembered password from an origin that needn't wait, and otherwise
   /// queues the attempt.
@@ -141,6 +139,10 @@ struct PasswordChecker: Sendable {
   private func rememberedToken(for attempt: Attempt) -> [UInt8]? {
     guard let token = tokens[attempt.login.fingerprint] else { return nil }
     return Credential(token: token.span) == attempt.credential ? token : nil
+  }
+
+  private func isRepeatedFailure(_ attempt: Attempt) -> Bool {
+    wrongGuesses.contains(Guess(attempt))
   }
 
   private mutating func rememberFailure(of attempt: Attempt) {

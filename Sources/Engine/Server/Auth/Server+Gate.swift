@@ -86,7 +86,6 @@ extension Server {
       salt: salt,
       credential: credential
     )
-    if passwords.isRepeatedFailure(attempt) { return endGateWait(on: id, passwordToken: nil) }
     if let token = passwords.submit(attempt, now: now) {
       return endGateWait(on: id, passwordToken: token)
     }
