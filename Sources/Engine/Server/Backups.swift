@@ -40,7 +40,7 @@ struct Backups: Sendable {
   private struct ActiveBackup: Sendable {
     let id: UInt64
     var stream: any BackupSource
-    /// The memory that the state used when the backup began, or the save that was then running.
+    /// The memory that the state used before the oldest copy whose records the backup keeps.
     let stateByteCount: Int
     /// The connection of an etcd client, which can't continue on another one.
     let owner: ConnectionID?
@@ -65,11 +65,13 @@ struct Backups: Sendable {
     stateByteCount: Int,
     now: Instant
   ) {
+    // A copy of the state keeps the records that earlier copies have retained, even after they end.
+    let earlierByteCounts = activeBackups.filter { $0.stream.failure == nil }.map(\.stateByteCount)
     activeBackups.append(
       ActiveBackup(
         id: id,
         stream: stream,
-        stateByteCount: stateByteCount,
+        stateByteCount: earlierByteCounts.reduce(stateByteCount, min),
         owner: owner,
         lastUsedAt: now
       )

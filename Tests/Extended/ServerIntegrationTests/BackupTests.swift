@@ -149,7 +149,7 @@ import Testing
     )
   }
 
-  @Test func memoryPressureCancelsOnlyBackupThatRetainsOldRecords() throws {
+  @Test func memoryPressureCancelsOnlyBackupsThatRetainOldRecords() throws {
     var node = try SingleNode()
     let client = try node.connect()
     try node.run(.put("k", byteCount: 500_000))
@@ -162,12 +162,16 @@ import Testing
     guard case .part(_, false, let bytes) = reply else { throw UnexpectedReply(reply: reply) }
 
     node.driver.server.didMeasureMemory(210 << 20, of: budget)
-    let reason = "it is short of memory; retry on another node"
+    let reason = "it is short of memory; retry later or on another node"
     let failure = BackupReply.failure(Failure(.unsupported, bytes: Array(reason.utf8)))
     let next = BackupRequest.part(of: old.id, from: UInt64(bytes.count))
     try Self.expectReply(next, failure, on: client, of: &node.driver)
     #expect(node.driver.logLines.contains("backup failed: \(reason)"))
-    let other = try Self.send(.part(of: recent.id, from: 0), on: client, of: &node.driver)
+    let later = try Self.begin(on: client, of: &node.driver)
+    node.driver.server.didMeasureMemory(210 << 20, of: budget)
+    // This backup began before the old one was canceled, so it kept the same records.
+    try Self.expectReply(.part(of: recent.id, from: 0), failure, on: client, of: &node.driver)
+    let other = try Self.send(.part(of: later.id, from: 0), on: client, of: &node.driver)
     guard case .part = other else { throw UnexpectedReply(reply: other) }
   }
 

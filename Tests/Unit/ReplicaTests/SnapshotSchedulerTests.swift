@@ -18,7 +18,7 @@ import Testing
   }
 
   @Test mutating func backsOffAfterFailure() {
-    scheduler.beginSave()
+    scheduler.beginSave(stateByteCount: 0)
     #expect(!scheduler.canSave(at: LogIndex(1)))
     scheduler.didApply(byteCount: 100)
     scheduler.didFailToSave(now: .ms(0))
@@ -31,7 +31,7 @@ import Testing
 
   @Test mutating func failedRepairDoesNotPostponeRegularSnapshot() {
     scheduler.didApply(byteCount: 100)
-    scheduler.beginSave(isRepair: true)
+    scheduler.beginSave(isRepair: true, stateByteCount: 0)
     scheduler.didFailToSave(now: .ms(0))
     #expect(scheduler.isDue)
   }

@@ -72,7 +72,7 @@ struct SnapshotScheduler: Sendable {
     return !isPostponed
   }
 
-  mutating func beginSave(isRepair: Bool = false, stateByteCount: Int = 0) {
+  mutating func beginSave(isRepair: Bool = false, stateByteCount: Int) {
     byteCountBeforeRepair = isRepair ? appliedByteCount : nil
     stateByteCountBeforeSave = stateByteCount
     isRequested = false

@@ -94,7 +94,8 @@ extension Server {
     let isSaveAtRisk = budget.pressure(at: peakDuringSave, after: .normal) == .exhausted
     if replica.memoryPressure >= .high || isSaveAtRisk {
       let limit = replica.state.memoryByteCount - budget.bufferByteCount / 2
-      backups.cancel(startedBelow: limit, because: "it is short of memory; retry on another node")
+      let reason = "it is short of memory; retry later or on another node"
+      backups.cancel(startedBelow: limit, because: reason)
     }
     didMeasure(.memoryLimitBytes, UInt64(budget.processByteCount))
     guard (previous == .exhausted) != (replica.memoryPressure == .exhausted) else { return }
