@@ -157,7 +157,7 @@ import Testing
     for _ in 0..<24 { try node.run(.put("k", byteCount: 500_000)) }
     let recent = try Self.begin(on: client, of: &node.driver)
     let budget = MemoryBudget(processByteCount: 256 << 20)
-    node.driver.server.didMeasureMemory(190 << 20, of: budget)
+    node.driver.server.didMeasureMemory(180 << 20, of: budget)
     let reply = try Self.send(.part(of: old.id, from: 0), on: client, of: &node.driver)
     guard case .part(_, false, let bytes) = reply else { throw UnexpectedReply(reply: reply) }
 
@@ -175,7 +175,7 @@ import Testing
     guard case .part = other else { throw UnexpectedReply(reply: other) }
   }
 
-  /// The store has 45 MB, so a snapshot of it wouldn't fit beside the 190 MiB in use.
+  /// The store has 45 MB, so a snapshot would take the 160 MiB in use above 80% of the limit.
   @Test(arguments: [
     (overwrittenCount: 0, isDuringSave: false, isCanceled: false),
     (overwrittenCount: 8, isDuringSave: false, isCanceled: false),
@@ -199,7 +199,7 @@ import Testing
     for index in 0..<overwrittenCount { try node.run(.put("k\(index)", byteCount: 500_000)) }
     let start = try earlyStart ?? Self.begin(on: client, of: &node.driver)
 
-    node.driver.server.didMeasureMemory(190 << 20, of: MemoryBudget(processByteCount: 256 << 20))
+    node.driver.server.didMeasureMemory(160 << 20, of: MemoryBudget(processByteCount: 256 << 20))
     let reply = try Self.send(.part(of: start.id, from: 0), on: client, of: &node.driver)
     if case .part = reply { #expect(!isCanceled) } else { #expect(isCanceled, "\(reply)") }
   }

@@ -91,8 +91,7 @@ extension Server {
     // A backup keeps the records that were overwritten since it began in memory. A snapshot that
     // begins later keeps them too, and then up to a whole state, so there must be room for that.
     let peakDuringSave = rest + Int(replica.state.footprint)
-    let isSaveAtRisk = budget.pressure(at: peakDuringSave, after: .normal) == .exhausted
-    if replica.memoryPressure >= .high || isSaveAtRisk {
+    if budget.pressure(at: peakDuringSave, after: .normal) >= .high {
       let limit = replica.state.memoryByteCount - budget.bufferByteCount / 2
       let reason = "it is short of memory; retry later or on another node"
       backups.cancel(startedBelow: limit, because: reason)

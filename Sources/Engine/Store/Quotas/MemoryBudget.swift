@@ -77,9 +77,8 @@ package struct MemoryBudget: Equatable, Sendable {
 /// that backups retain. It affects which writes are proposed, but never how they are applied.
 package enum MemoryPressure: Comparable, Sendable {
   case normal
-  /// The node cancels a backup that retains many overwritten records, as it also does earlier if
-  /// a snapshot wouldn't fit beside them.
+  /// The node cancels a backup that retains many records if a snapshot could take it this far.
   case high
-  /// The leader also rejects writes that may grow the store.
+  /// The leader rejects writes that may grow the store.
   case exhausted
 }
