@@ -46,6 +46,8 @@ package enum ConsensusBug: String, CaseIterable, Sendable {
   case ignoreIncarnation
   /// The leader treats a membership as committed as soon as it is appended.
   case commitMembershipEarly
+  /// The leader resends entries for replies that predate its last resend.
+  case resendForStaleReplies
 }
 
 #if INJECTED_BUGS
@@ -91,9 +93,24 @@ extension Consensus {
       forceTruncation(before: request.entries, into: &effects)
     case (.commitUnverified, _) where message.term == term && followerState?.leader == sender:
       commit(through: message.leaderCommit ?? .zero, into: &effects)
+    case (.resendForStaleReplies, _) where message.term == term:
+      treatAsCurrent(message, from: sender)
     default: break
     }
     return message
+  }
+
+  /// Changes a follower's progress so that the leader acts on a stale reply.
+  private mutating func treatAsCurrent(_ reply: Message, from sender: NodeID) {
+    guard let slot = leaderState?.slot(of: sender), let progress = leaderState?.progress[slot]
+    else { return }
+    switch (reply.body, progress.mode) {
+    case (.accepted(let ack), .probe) where ack.received.next >= progress.next:
+      leaderState?.progress[slot].probeRound = nil
+    case (.rejected(let rejection), .replicate) where rejection.previous > progress.match:
+      leaderState?.progress[slot].becomeProbe(next: rejection.previous.next)
+    default: break
+    }
   }
 
   private mutating func forceTruncation(before entries: [LogEntry], into effects: inout Effects) {

@@ -163,7 +163,9 @@ extension Consensus {
     leaderState?.progress[slot].lastContact = now
     switch progress.mode {
     case .probe: guard rejection.previous == progress.next.previous else { return }
-    case .replicate: guard rejection.previous > progress.match else { return }
+    case .replicate:
+      // A follower rejects every append after a gap. Those from before the last resend are stale.
+      guard progress.inFlight.contains(where: { $0.last == rejection.previous }) else { return }
     case .snapshot: return
     }
     // Find the last entry whose index and term don't exceed the hint's. The logs may match there.
@@ -262,6 +264,7 @@ extension Consensus {
     leaderState?.progress[slot].announcedCommit = commitIndex
     if leaderState?.progress[slot].mode == .probe {
       leaderState?.progress[slot].probeRound = round
+      leaderState?.progress[slot].probeEnd = request.last.index
     } else {
       assertInvariant(
         leaderState?.progress[slot].inFlight.count ?? 0 < settings.inFlightMessageLimit,

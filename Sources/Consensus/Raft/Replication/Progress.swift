@@ -20,6 +20,8 @@ struct Progress: Hashable, Sendable {
   var mode: Mode = .probe
   /// The heartbeat round in which the outstanding probe was sent, if any.
   var probeRound: UInt64?
+  /// The last index that the latest probe covers, or 0 if none has been sent in this mode.
+  var probeEnd: LogIndex = .zero
   /// The first index of the in-flight disk read for this member, if any.
   var pendingReadIndex: LogIndex?
   var inFlight: [InFlightAppend] = []
@@ -103,11 +105,10 @@ struct Progress: Hashable, Sendable {
     let next = ack.received.next
     switch mode {
     case .probe:
-      if next >= self.next {
-        becomeReplicate(next: next, in: round)
-      } else {
-        expireProbe(before: ack.round)
-      }
+      expireProbe(before: ack.round)
+      // An acknowledgment that predates the probe must not end it, or its entries would be resent.
+      let predatesProbe = probeRound != nil && ack.received < probeEnd
+      if next >= self.next, !predatesProbe { becomeReplicate(next: next, in: round) }
     case .replicate:
       if hasLostEntries(received: ack.received, round: ack.round) { becomeProbe(next: next) }
     case .snapshot:
@@ -172,6 +173,7 @@ struct Progress: Hashable, Sendable {
   private mutating func clearInFlight() {
     inFlight.removeAll(keepingCapacity: true)
     byteCountInFlight = 0
+    probeEnd = .zero
   }
 }
 
