@@ -382,6 +382,7 @@ package struct Replica: Sendable {
     reviewClaims(now: now)
     recordOwnCommit(now: now)
     proposeTimeAdvance(now: now)
+    proposals.listPendingRequests(now: now, &waiterBudget)
   }
 
   /// Updates the disk space levels, this node's report to the leader, and the Raft settings that
@@ -624,14 +625,14 @@ package struct Replica: Sendable {
     into effects: inout ReplicaEffects
   ) {
     let waiters = proposals.takeWaiters(applier.output.replyCount, at: entry.position)
+    let replies = applier.output.replyBytes
     for (index, waiter) in waiters.enumerated() {
       if let request = applier.output.deniedRequests[index] {
         let requests = entry.requests
         respond(waiter, state.denial(of: requests.span.extracting(request)), into: &effects)
         continue
       }
-      let bytes = applier.output.replyBytes.span.extracting(applier.output.replyRange(index))
-      respond(waiter, bytes, into: &effects)
+      respond(waiter, replies.span.extracting(applier.output.replyRange(index)), into: &effects)
     }
     guard isFinished, let proposal = proposals.takeProposal(through: entry.index) else { return }
     precondition(

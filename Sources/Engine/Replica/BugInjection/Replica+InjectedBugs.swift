@@ -40,6 +40,8 @@ package enum ReplicaBug: String, CaseIterable, Sendable {
   case stuckNodeForwardsWrites
   /// Makes the replica's server leave unsent responses out of their connections' charges.
   case responsesUncharged
+  /// Logs a retry although its first attempt is pending, so that a backlog sustains itself.
+  case pendingRetriesLogged
 }
 
 #if INJECTED_BUGS

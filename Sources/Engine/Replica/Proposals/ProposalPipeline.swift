@@ -16,6 +16,8 @@ package struct ProposalPipeline: Sendable {
   private static let slowDiskThreshold = Duration.milliseconds(50)
   /// The time after a log write until which background renewals wait to share the next one.
   private static let renewalInterval = Duration.milliseconds(20)
+  /// The wait after which requests are listed as pending, which spares the usual path that work.
+  private static let listingDelay = Duration.milliseconds(500)
   /// The maximum backlog of unsynced proposal bytes while the local disk is slow.
   package var unsyncedByteLimit = 16 << 20
 
@@ -28,6 +30,7 @@ package struct ProposalPipeline: Sendable {
   package var cleanupEntryLimit = 64
 
   package var batch = OpenBatch()
+  var pending = PendingRequests()
   /// The end of the batch's wait for more requests, or `nil` if it isn't waiting.
   package private(set) var batchDeadline: Instant?
   private var lastWriteTime = Instant(nanoseconds: 0)
@@ -156,6 +159,9 @@ package struct ProposalPipeline: Sendable {
       ProposedBatch(
         position: position,
         waiters: chunk.waiters[...],
+        bytes: chunk.bytes,
+        listed: chunk.listed,
+        arrivedAt: chunk.arrivedAt,
         worstCaseWork: chunk.worstCaseWork,
         startOffset: proposedByteCount
       )
@@ -210,6 +216,19 @@ package struct ProposalPipeline: Sendable {
     lastLevelChangeIndex = .zero
     lastEmptyIndex = .zero
     return waiters
+  }
+
+  // MARK: Retries
+
+  /// Lists the batched and proposed requests as pending, if the oldest has waited for long.
+  mutating func listPendingRequests(now: Instant, _ budget: inout WorkBudget) {
+    let oldest = proposedBatches.lazy.compactMap(\.arrivedAt).first ?? batch.oldestArrival
+    guard let oldest, now >= oldest.advanced(by: Self.listingDelay) else { return }
+    for index in proposedBatches.indices where proposedBatches[index].canList {
+      guard !budget.isExhausted else { return }
+      pending.list(&proposedBatches[index], &budget)
+    }
+    batch.list(in: &pending, &budget)
   }
 
   // MARK: Empty entries
@@ -271,12 +290,16 @@ package struct OpenBatch: Sendable {
     var credential = Credential.none
     /// The user's ID, or 0 if there is no user or auth is disabled.
     var user: UInt64 = 0
+    var arrivedAt: Instant?
   }
 
   /// The payload of one entry and the waiters for its requests.
-  struct Chunk: Sendable {
+  struct Chunk: RequestGroup, Sendable {
     var bytes: [UInt8] = []
     var waiters: [Waiter] = []
+    var listed = (count: 0, byteCount: 0)
+    /// The arrival of the first request, or `nil` if there are only urgent renewals or no requests.
+    var arrivedAt: Instant?
     var worstCaseWork = 0
     var user: UInt64 = 0
     var round = 0
@@ -313,6 +336,11 @@ package struct OpenBatch: Sendable {
   var isEmpty: Bool { byteCount == 0 }
   var hasRenewals: Bool { !renewals.waiters.isEmpty }
   var nextChunkWork: Int { chunks.first?.worstCaseWork ?? 0 }
+  var oldestArrival: Instant? { chunks.first?.arrivedAt }
+
+  mutating func list(in pending: inout PendingRequests, _ budget: inout WorkBudget) {
+    for index in chunks.indices where !budget.isExhausted { pending.list(&chunks[index], &budget) }
+  }
 
   /// Returns whether a request fits in the batch, which has extra space for renewals.
   ///
@@ -371,7 +399,7 @@ package struct OpenBatch: Sendable {
       renewals.worstCaseWork += work
       return renewals.add(request, of: credential, from: waiter)
     }
-    if chunks.isEmpty { chunks.append(Chunk(user: user)) }
+    if chunks.isEmpty { chunks.append(Chunk(arrivedAt: sender.arrivedAt, user: user)) }
     // All users share the first chunk, so that a batch without a backlog takes one entry.
     var index = chunks.count - 1
     while index > 0, chunks[index].user != user { index -= 1 }
@@ -382,7 +410,7 @@ package struct OpenBatch: Sendable {
       let round = chunks[index].round + 1
       let isStreaming = isFull && chunks[index].user == user
       while index < chunks.count, chunks[index].round <= round { index += 1 }
-      chunks.insert(Chunk(user: user, round: round), at: index)
+      chunks.insert(Chunk(arrivedAt: sender.arrivedAt, user: user, round: round), at: index)
       // If the user's previous chunk filled up, this one probably will too.
       if isStreaming { chunks[index].bytes.reserveCapacity(maxChunkByteCount) }
     }
@@ -428,13 +456,19 @@ extension OpenBatch.Chunk {
 }
 
 /// A batch that has been appended to the log, with one waiter per unapplied request.
-struct ProposedBatch: Sendable {
+struct ProposedBatch: RequestGroup, Sendable {
   let position: LogPosition
   var waiters: ArraySlice<Waiter>
+  var bytes: [UInt8] = []
+  var listed = (count: 0, byteCount: 0)
+  var arrivedAt: Instant?
   var worstCaseWork = 0
   var appliedWork = 0
   /// The value of ``ProposalPipeline/proposedByteCount`` before this batch.
   var startOffset = 0
+
+  /// Whether some requests are unlisted, and none of those has been answered.
+  var canList: Bool { waiters.indices.contains(listed.count) }
 }
 
 /// A log write of this node's proposals that isn't durable yet.

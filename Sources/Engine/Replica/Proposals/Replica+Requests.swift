@@ -8,6 +8,8 @@ enum Waiter: Hashable, Sendable {
   case client(ClientTicket)
   /// A member that forwarded the request on behalf of its client.
   case member(ForwardTicket)
+  /// All waiters that ``PendingRequests`` has for a request and its retries.
+  case pending(PendingRequests.Key)
 }
 
 /// The requests forwarded to the leader, indexed by correlation ID.
@@ -233,8 +235,12 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) {
+    if !proposals.pending.isEmpty, attachRetry(bytes, of: credential, from: waiter, into: &effects)
+    {
+      return
+    }
     let header = RequestHeader(bytes)
-    var sender = OpenBatch.Sender(credential: credential)
+    var sender = OpenBatch.Sender(credential: credential, arrivedAt: now)
     if state.isAuthEnabled {
       sender.user = state.userID(of: Request.credential(in: bytes) ?? credential).rawValue
     }
@@ -247,6 +253,26 @@ extension Replica {
     } else {
       proposals.add(header, bytes, of: sender, from: waiter)
     }
+  }
+
+  /// Makes a request share the reply of its pending attempt, and returns `false` if it has none.
+  private mutating func attachRetry(
+    _ bytes: borrowing Span<UInt8>,
+    of credential: Credential,
+    from waiter: Waiter,
+    into effects: inout ReplicaEffects
+  ) -> Bool {
+    #if INJECTED_BUGS
+    if injectedBug == .pendingRetriesLogged { return false }
+    #endif
+    guard !isHalted, let key = PendingRequests.Key(bytes, of: credential),
+      proposals.pending.contains(key)
+    else { return false }
+    if let displaced = proposals.pending.attach(waiter, to: key) {
+      // This error tells the client that the outcome is unknown, and that it may retry.
+      respond(displaced, Failure(.leadershipLost), into: &effects)
+    }
+    return true
   }
 
   /// Returns whether a renewal is marked as background, and renews nothing that expires soon.
@@ -353,11 +379,11 @@ extension Replica {
     }
   }
 
-  func respond(_ waiter: Waiter, _ failure: Failure, into effects: inout ReplicaEffects) {
+  mutating func respond(_ waiter: Waiter, _ failure: Failure, into effects: inout ReplicaEffects) {
     respond(waiter, failure.encoded().span, into: &effects)
   }
 
-  func respond(
+  mutating func respond(
     _ waiter: Waiter,
     _ bytes: borrowing Span<UInt8>,
     into effects: inout ReplicaEffects
@@ -369,6 +395,10 @@ extension Replica {
       effects.replies.append(ReplyLocation(ticket: ticket, range: start..<effects.replyBytes.count))
     case .member(let ticket):
       effects.forwards.append(Forward(ticket: ticket, isReply: true, bytes: bytes.copied()))
+    case .pending(let key):
+      for waiter in proposals.pending.takeWaiters(of: key) {
+        respond(waiter, bytes, into: &effects)
+      }
     }
   }
 }
