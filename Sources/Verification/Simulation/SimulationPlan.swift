@@ -123,6 +123,15 @@ package struct SimulationPlan: Sendable {
     self.seed = seed
     self.duration = duration
     var random = SplitMix64(seed: seed)
+    if Self.hasLoad(seed: seed) {
+      generateLoadPlan(&random)
+      if !includesLifecycle { lifecycle = LifecyclePlan() }
+    } else {
+      generateFaultPlan(includesLifecycle: includesLifecycle, &random)
+    }
+  }
+
+  private mutating func generateFaultPlan(includesLifecycle: Bool, _ random: inout SplitMix64) {
     var clusterRandom = random.split()
     randomizeCluster(&clusterRandom)
     var workloadRandom = random.split()

@@ -46,6 +46,9 @@ package enum InjectedBug: Equatable, Sendable {
 
   /// Returns whether `plan` is of the kind that finds the bug in the least time.
   package func isWorthSearching(with plan: SimulationPlan) -> Bool {
+    if [.raft(.resendForStaleReplies), .replica(.pendingRetriesLogged)].contains(self) {
+      return plan.hasLoad
+    }
     if case .frontend = self {
       // The requests must share a turn with a commit, which is likelier if turns start late.
       let hasLateTurns = plan.turnDelay.upperBound > SimulationPlan.millisecond

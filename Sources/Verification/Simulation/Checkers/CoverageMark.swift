@@ -129,6 +129,8 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case writesResumed = "writes resumed after deleting keys"
   case storeRefilled = "store filled and flushed without a pause"
   case slowLinkWrite = "large write over slow links"
+  case recoveredUnderLoad = "recovery under load without a snapshot"
+  case snapshotUnderLoad = "recovery under load with a snapshot"
   case idlePeriodEnded = "cluster idle for longer than every TTL"
   case incidentEndured = "clients outlasted an impaired member"
   case fileRepaired = "damaged file repaired on a running node"
@@ -170,6 +172,8 @@ package enum CoverageMark: String, CaseIterable, Sendable {
 /// The number of times each mark was hit.
 struct CoverageCounts {
   private var counts: [CoverageMark: Int] = [:]
+
+  subscript(mark: CoverageMark) -> Int { counts[mark] ?? 0 }
 
   mutating func hit(_ mark: CoverageMark) { counts[mark, default: 0] += 1 }
 

@@ -51,7 +51,8 @@ extension SimulatedCluster {
   func checkAvailability() {
     guard isAvailabilityExpected else { return }
     queue.add(.checkAvailability, at: now + Self.availabilityCheckInterval)
-    let group = healthyQuorum()
+    // Behind a backlog, a single append can take longer than the limit.
+    let group = hasLoadBacklog ? [] : healthyQuorum()
     if group != availability.group { startMeasuring(group) }
     guard !group.isEmpty else { return }
     if isMakingProgress {

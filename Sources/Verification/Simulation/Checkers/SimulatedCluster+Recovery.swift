@@ -150,6 +150,8 @@ extension SimulatedCluster {
   }
 
   private func canReachMajority(client index: Int) -> Bool {
+    // Recovery from a backlog has its own deadline, which `waitForQuickService` checks.
+    if hasLoadBacklog { return false }
     // The clients of the other protocols stay on a member that is slow, but not stuck.
     if hasSlowMember, index >= clients.count { return false }
     var endpoints = healthyMajority

@@ -302,6 +302,9 @@ extension SimulatedCluster {
     if let violation = node.durability.willSend(message, to: recipient) {
       reportViolation("not durable", "node \(node.id) \(violation)")
     }
+    if let problem = duplicates?.willSend(message, to: recipient, on: connection.id) {
+      reportViolation("entries resent", "node \(node.id) \(problem)")
+    }
     checkIdentities(on: connection, from: node)
     connection.outgoing(at: node.index).senderIdentity = node.identity
     if node.hasNewDisk, !listedIncarnations.contains(message.incarnation) {
@@ -342,6 +345,7 @@ extension SimulatedCluster {
       recordCoverage(write, of: node, process)
       check(write, of: node, process)
       checkPromotions(in: write, of: process)
+      checkProposals(in: write, of: node, process)
       if plan.bug == .driver(.reportBeforeSync) { didPersist(write.ticket, node, process) }
     case .save(let snapshot):
       trace("node \(node.id)", "saving snapshot at index \(snapshot.mark.index)")

@@ -31,6 +31,7 @@ package final class SimulatedCluster {
     case reconcileMembership
     case checkAvailability
     case checkRecovery
+    case load
   }
 
   package let plan: SimulationPlan
@@ -70,6 +71,12 @@ package final class SimulatedCluster {
   var healthyMajority: [Int] = []
   /// Whether an incident keeps a member behind, although it makes progress.
   var hasSlowMember = false
+  /// The driver of the plan's load, once that has started.
+  var loadDriver: LoadDriver?
+  /// The checker of duplicates, which applies only under a load, because other plans lose messages.
+  var duplicates: DuplicateChecker?
+  /// Whether the load's trigger may still delay calls, for a time that depends on its backlog.
+  var hasLoadBacklog = false
   var expirations = ExpirationChecker()
   /// Whether clients are still issuing new calls.
   var isWorkloadRunning = true
@@ -181,7 +188,7 @@ package final class SimulatedCluster {
     )
     let driver: any TextClientDriver =
       switch plan.behavior {
-      case .requests, .watches, .malformedRequests: HTTPClientDriver(client, cluster: self)
+      case .requests, .watches, .malformedRequests, .load: HTTPClientDriver(client, cluster: self)
       case .locks: RedisClientDriver(client, cluster: self)
       case .counter: RedisCounterDriver(client, cluster: self)
       case .pipelines: PipelineDriver(client, cluster: self)
@@ -271,6 +278,7 @@ package final class SimulatedCluster {
     case .reconcileMembership: reconcileMembership()
     case .checkAvailability: checkAvailability()
     case .checkRecovery: checkRecovery()
+    case .load: loadDriver?.tick()
     }
   }
 

@@ -49,6 +49,10 @@ package final class SimulatedDisk: Disk {
   private var random: SplitMix64
   private var now = Instant(nanoseconds: 0)
   package var latency: Latency
+  /// The bytes per second at which the log is written, or `nil` if unlimited.
+  var writeBandwidth: UInt64?
+  /// The time at which that bandwidth will have served all writes so far.
+  private var writesEndAt = Instant(nanoseconds: 0)
   /// The time before which ``advance(to:)`` completes no work.
   private var stalledUntil = Instant(nanoseconds: 0)
 
@@ -159,6 +163,10 @@ package final class SimulatedDisk: Disk {
     let bytes = buffer.withSpan { $0.copied() }
     maxWriteSize = max(maxWriteSize, bytes.count)
     start(id, .write(name, offset: offset, bytes: bytes), latency.write)
+    guard let writeBandwidth else { return }
+    let duration = UInt64(bytes.count) * 1_000_000_000 / writeBandwidth
+    writesEndAt = max(writesEndAt, now).advanced(byNanoseconds: duration)
+    jobs[jobs.count - 1].deadline = max(jobs[jobs.count - 1].deadline, writesEndAt)
   }
 
   /// Whether the notification descriptor of a real disk would be readable.

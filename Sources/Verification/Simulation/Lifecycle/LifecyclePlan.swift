@@ -33,6 +33,8 @@ package struct LifecyclePlan: Equatable, Sendable {
     /// Starts the nodes with the given indexes on empty disks, where they may form a second
     /// cluster, and then returns their old disks.
     case startOnEmptyDisks([Int])
+    /// Starts a load that lasts for the rest of the run, and causes one event under it.
+    case load(LoadPlan)
   }
 
   /// The way in which a member that lost its disk rejoins the cluster.

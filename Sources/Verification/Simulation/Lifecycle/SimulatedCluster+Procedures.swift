@@ -29,6 +29,7 @@ extension SimulatedCluster {
       case .damageFiles: damageFiles()
       case .swapDisks(let scenario): swapDisks(scenario)
       case .startOnEmptyDisks(let indexes): startOnEmptyDisks(indexes)
+      case .load(let load): recover(under: load)
       }
     }
     let restores = plan.lifecycle.restores

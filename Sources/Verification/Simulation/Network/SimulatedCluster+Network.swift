@@ -200,7 +200,11 @@ extension SimulatedCluster {
     flow.isTransmitting = true
     let byteCount = min(flow.pendingByteCount, network.maxDeliveryByteCount(of: flow))
     let delay = network.streamDelay(from: flow.from, to: flow.to, byteCount: byteCount)
-    queue.add(.flow(connection, flow), at: now + delay)
+    // A delivery ends before a later chunk that doesn't fit, so reserve only what it will carry.
+    let carriedByteCount = min(flow.leadingChunks(upTo: byteCount).byteCount, byteCount)
+    let wait = network.reserveUplink(of: flow.from, byteCount: carriedByteCount, at: now)
+    flow.scheduledByteCount = wait == nil ? nil : carriedByteCount
+    queue.add(.flow(connection, flow), at: now + (wait ?? 0) + delay)
   }
 
   /// Delivers a flow's next bytes if the receiver is reachable.
@@ -236,9 +240,10 @@ extension SimulatedCluster {
     {
       nodes[flow.to].lastSlowTransferTime = now
     }
+    let byteLimit = flow.scheduledByteCount ?? network.maxDeliveryByteCount(of: flow)
     // A datagram must not arrive in the middle of a frame.
-    if !plan.usesDatagrams { flow.splitFirstChunk(at: network.maxDeliveryByteCount(of: flow)) }
-    for var chunk in flow.takeChunks(upTo: network.maxDeliveryByteCount(of: flow)) {
+    if !plan.usesDatagrams { flow.splitFirstChunk(at: byteLimit) }
+    for var chunk in flow.takeChunks(upTo: byteLimit) {
       // Don't corrupt HTTP, which has no checksum to detect errors that TCP misses.
       if !connection.usesTextProtocol, !chunk.isPartial, network.shouldCorruptChunk() {
         network.flipBit(in: &chunk.bytes)

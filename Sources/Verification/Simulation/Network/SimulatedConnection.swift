@@ -90,6 +90,8 @@ final class Flow {
   private(set) var pendingChunks: [Chunk] = []
   private(set) var pendingByteCount = 0
   var isTransmitting = false
+  /// The size of the next delivery if it has waited for a limited uplink, or `nil` otherwise.
+  var scheduledByteCount: Int?
   var timeout = Flow.initialTimeout
   /// The bytes that have been delivered but not yet read.
   private var receiveBuffer: [UInt8] = []
@@ -128,8 +130,8 @@ final class Flow {
     pendingChunks.insert(Chunk(bytes: Array(bytes[..<byteLimit]), isPartial: true), at: 0)
   }
 
-  /// Removes and returns as many chunks as fit in `byteLimit`, but at least one if any are pending.
-  func takeChunks(upTo byteLimit: Int) -> [Chunk] {
+  /// Returns the number and size of the chunks that fit in `byteLimit`, which include the first.
+  func leadingChunks(upTo byteLimit: Int) -> (count: Int, byteCount: Int) {
     var count = 0
     var byteCount = 0
     while count < pendingChunks.count,
@@ -138,6 +140,12 @@ final class Flow {
       byteCount += pendingChunks[count].bytes.count
       count += 1
     }
+    return (count, byteCount)
+  }
+
+  /// Removes and returns as many chunks as fit in `byteLimit`, but at least one if any are pending.
+  func takeChunks(upTo byteLimit: Int) -> [Chunk] {
+    let (count, byteCount) = leadingChunks(upTo: byteLimit)
     let chunks = Array(pendingChunks.prefix(count))
     pendingChunks.removeFirst(count)
     pendingByteCount -= byteCount

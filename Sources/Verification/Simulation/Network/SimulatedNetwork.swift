@@ -30,6 +30,10 @@ struct SimulatedNetwork {
   /// The arrival time of the last packet on each directed link.
   private var lastArrival: [UInt64]
   private var saturatedLinks = (from: 0..<0, to: 0)
+  /// The bytes per second that the connections of each limited host share, or `nil` if unlimited.
+  private var uplinkBandwidth: UInt64?
+  /// The time at which each limited host will have sent everything that it has begun to send.
+  private var uplinkIdleTimes: [UInt64] = []
 
   init(hostCount: Int, conditions: NetworkConditions, random: SplitMix64) {
     self.hostCount = hostCount
@@ -65,6 +69,22 @@ struct SimulatedNetwork {
 
   func isSaturated(from: Int, to: Int) -> Bool {
     saturatedLinks.to == to && saturatedLinks.from.contains(from)
+  }
+
+  /// Limits what each of the first hosts sends in total, which ``heal()`` doesn't undo.
+  mutating func limitUplinks(of hostCount: Int, to bandwidth: UInt64) {
+    uplinkBandwidth = bandwidth
+    if uplinkIdleTimes.isEmpty { uplinkIdleTimes = Array(repeating: 0, count: hostCount) }
+  }
+
+  /// Queues bytes on a host's uplink, and returns the time until they have left it.
+  ///
+  /// The result is `nil` if the uplink is unlimited.
+  mutating func reserveUplink(of host: Int, byteCount: Int, at now: UInt64) -> UInt64? {
+    guard let uplinkBandwidth, host < uplinkIdleTimes.count else { return nil }
+    let duration = UInt64(byteCount) * 1_000_000_000 / uplinkBandwidth
+    uplinkIdleTimes[host] = max(uplinkIdleTimes[host], now) + duration
+    return uplinkIdleTimes[host] - now
   }
 
   /// Blocks all links between two groups of hosts if `delta` is 1, or unblocks them if it is -1.
@@ -138,7 +158,8 @@ struct SimulatedNetwork {
 
   /// Returns the most that a stream delivers at once, which takes about 20 ms on a slow link.
   func maxDeliveryByteCount(of flow: Flow) -> Int {
-    Int(min((bandwidth(from: flow.from, to: flow.to) ?? .max) / 50, 65_536))
+    let uplink = flow.from < uplinkIdleTimes.count ? uplinkBandwidth : nil
+    return Int(min((bandwidth(from: flow.from, to: flow.to) ?? uplink ?? .max) / 50, 65_536))
   }
 
   /// Returns the delivery delay for the next bytes of a stream.

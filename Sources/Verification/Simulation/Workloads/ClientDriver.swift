@@ -59,6 +59,7 @@ extension TextClientDriver {
   /// Schedules the next operation after a random think time.
   func scheduleNextOperation() {
     client.step += 1
+    guard client.plan.behavior != .load else { return disconnect() }
     var delay = client.random.draw(from: client.plan.thinkTime)
     if cluster.faults.isHealed { delay += client.random.draw(from: 100_000_000...500_000_000) }
     schedule(.begin, after: delay)
@@ -85,7 +86,8 @@ extension TextClientDriver {
     guard client.isConnected, let connection = client.connection, !client.sendBuffer.isEmpty else {
       return
     }
-    let isSlow = client.plan.isSlow || client.sendBuffer.count > 8000
+    let isSlow =
+      client.plan.isSlow || client.sendBuffer.count > 8000 && client.plan.behavior != .load
     let count = isSlow ? Int(client.random.draw(from: 1...200)) : client.sendBuffer.count
     let chunk = client.sendBuffer.prefix(count)
     client.sendBuffer = client.sendBuffer.dropFirst(count)

@@ -12,14 +12,20 @@ final class HTTPClientDriver: TextClientDriver {
     /// Whether the call is safe to retry because it is a read or has an `Idempotency-Key`.
     let isRetryable: Bool
     let deadline: UInt64
+    /// The timeout for the next attempt.
+    var attemptTimeout: UInt64
     /// Whether an earlier attempt ended with an unknown outcome.
     var mayHaveExecuted = false
+    /// The start of the latest attempt, if the call belongs to a load.
+    var sentAt: UInt64?
   }
 
   /// The timeout for one attempt, which is longer than the server's own timeout.
   static let responseTimeout = 7 * SimulationPlan.second
   /// The total time allowed for a call, including retries.
   private static let callTimeout = 9 * SimulationPlan.second
+  /// The timeouts of a load's attempts, which double after each one that times out.
+  private static let loadAttemptTimeouts = 3 * SimulationPlan.second...12 * SimulationPlan.second
   /// The watch idle timeout, which exceeds the server's five-second keepalive interval.
   static let idleTimeout = 8 * SimulationPlan.second
 
@@ -49,7 +55,9 @@ final class HTTPClientDriver: TextClientDriver {
     if currentCall != nil { return sendCall() }
     if client.plan.behavior == .watches { return startWatch() }
     guard cluster.isWorkloadRunning else { return }
-    if client.plan.behavior == .requests { return makeCall() }
+    if client.plan.behavior == .requests {
+      return start(client.randomCall(cluster.plan.workload, uniqueID: cluster.nextValueID))
+    }
     expectsRejection = true
     let isUnterminated = !cluster.faults.isHealed && client.random.chance(1, in: 12)
     // A long request arrives slowly, so it is a fault if it can fill the buffers by itself.
@@ -63,8 +71,9 @@ final class HTTPClientDriver: TextClientDriver {
 
   // MARK: Calls
 
-  private func makeCall() {
-    let kind = client.randomCall(cluster.plan.workload, uniqueID: cluster.nextValueID)
+  private var isLoad: Bool { client.plan.behavior == .load }
+
+  func start(_ kind: CallKind) {
     var call = RecordedCall(client: client.index, kind: kind, startedAt: cluster.now)
     var hasIdempotencyKey = call.isCommand
     // Puts can omit the idempotency key, because checkers can identify them by their unique values.
@@ -86,7 +95,8 @@ final class HTTPClientDriver: TextClientDriver {
       historyIndex: cluster.history.count - 1,
       requestBytes: requestBytes,
       isRetryable: hasIdempotencyKey || !call.isCommand,
-      deadline: cluster.now + Self.callTimeout
+      deadline: cluster.now + (isLoad ? LoadPlan.callTimeout : Self.callTimeout),
+      attemptTimeout: isLoad ? Self.loadAttemptTimeouts.lowerBound : Self.responseTimeout
     )
     sendCall()
   }
@@ -94,7 +104,10 @@ final class HTTPClientDriver: TextClientDriver {
   private func sendCall() {
     guard let call = currentCall else { return }
     send(call.requestBytes)
-    schedule(.timeout, after: Self.responseTimeout)
+    guard isLoad else { return schedule(.timeout, after: call.attemptTimeout) }
+    let remaining = max(call.deadline, cluster.now) - cluster.now
+    schedule(.timeout, after: min(call.attemptTimeout, remaining))
+    currentCall?.sentAt = cluster.now
   }
 
   private func handle(_ response: ParsedHTTPResponse) {
@@ -155,6 +168,12 @@ final class HTTPClientDriver: TextClientDriver {
   private func retry(mayHaveExecuted: Bool) {
     guard let call = currentCall else { return }
     if mayHaveExecuted { currentCall?.mayHaveExecuted = true }
+    if let sentAt = call.sentAt, cluster.now >= sentAt + call.attemptTimeout {
+      currentCall?.attemptTimeout = min(
+        2 * call.attemptTimeout,
+        Self.loadAttemptTimeouts.upperBound
+      )
+    }
     selectNextNode()
     disconnect()
     guard call.isRetryable, cluster.now < call.deadline else {

@@ -102,6 +102,15 @@ final class NativeClientDriver: ClientDriver {
     let kind =
       cluster.operatorCall(client) ?? client.takeFollowUpCall(lane: lane)
       ?? randomCall(for: client)
+    start(kind, on: client, lane: lane, timeout: client.plan.timeout)
+  }
+
+  /// Starts a call that belongs to no lane, so that its end starts no other.
+  func startLoadCall(_ kind: CallKind, on client: SimulatedClient) {
+    start(kind, on: client, lane: nil, timeout: LoadPlan.callTimeout)
+  }
+
+  private func start(_ kind: CallKind, on client: SimulatedClient, lane: Int?, timeout: UInt64) {
     var call = RecordedCall(client: client.index, kind: kind, startedAt: now)
     call.knownRevision = client.highestRevision
     call.isAbandoned =
@@ -110,7 +119,7 @@ final class NativeClientDriver: ClientDriver {
     cluster.report.callCount += 1
     cluster.trace("client \(client.index + 1)", "requested \(kind.traceDescription)")
     let timesOut = call.isAbandoned && client.random.chance(1, in: 2)
-    let timeout = timesOut ? client.random.draw(from: 1...30_000_000) : client.plan.timeout
+    let timeout = timesOut ? client.random.draw(from: 1...30_000_000) : timeout
     let historyIndex = cluster.history.count - 1
     let id = client.call(kind, lane: lane, historyIndex: historyIndex, timeout: timeout, at: now)
     if call.isAbandoned, !timesOut {
@@ -166,8 +175,10 @@ final class NativeClientDriver: ClientDriver {
     }
     cluster.record(result, at: call.historyIndex)
     cluster.recordProgress(of: cluster.history[call.historyIndex])
-    client.didComplete(cluster.history[call.historyIndex], lane: call.lane, plan.workload, at: now)
-    scheduleLane(client, call.lane)
+    // A client with a load has no lanes, so nothing takes the follow-up call.
+    let lane = call.lane ?? 0
+    client.didComplete(cluster.history[call.historyIndex], lane: lane, plan.workload, at: now)
+    if call.lane != nil { scheduleLane(client, lane) }
   }
 
   /// Kills a client process and starts a replacement.
@@ -334,7 +345,7 @@ final class NativeClientDriver: ClientDriver {
   /// Returns a watch request for a random prefix, starting at the current or an earlier revision.
   private func randomWatchRequest(from start: Revision?, _ random: inout SplitMix64) -> WatchRequest
   {
-    let prefix = ["", "k", "n", "e", "a"][Int(random.below(5))]
+    let prefix = random.choose(from: plan.workload.watchPrefixes)
     var startRevision = start ?? .zero
     let latestRevision = cluster.checker.oracle.revision.rawValue
     if start == nil, latestRevision > 0, random.chance(1, in: 3) {

@@ -17,8 +17,8 @@ final class SimulatedClient {
   var connections: [UInt64: SimulatedConnection] = [:]
   /// The node of the process's latest connection, if any.
   var lastDialedNode: Int?
-  /// The in-flight calls.
-  var calls: [CallID: (historyIndex: Int, lane: Int)] = [:]
+  /// The in-flight calls, of which those of a load have no lane.
+  var calls: [CallID: (historyIndex: Int, lane: Int?)] = [:]
   /// The calls to cancel, each with the number of the machine's inputs that precede that.
   var cancellations: [(call: CallID, inputCount: UInt64)] = []
   var nextTick: UInt64 = .max
@@ -90,7 +90,7 @@ final class SimulatedClient {
 
   func call(
     _ kind: CallKind,
-    lane: Int,
+    lane: Int?,
     historyIndex: Int,
     timeout: UInt64,
     at globalTime: UInt64

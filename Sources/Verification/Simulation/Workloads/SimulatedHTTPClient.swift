@@ -19,10 +19,12 @@ package struct HTTPClientPlan: Equatable, Sendable {
     case counter
     /// Sends long pipelines of native queries or Redis commands.
     case pipelines
+    /// Makes the calls that a ``LoadDriver`` starts, and retries them as the Python client does.
+    case load
 
     var recoveryChecker: RecoveryChecker {
       switch self {
-      case .requests, .malformedRequests:
+      case .requests, .malformedRequests, .load:
         RecoveryChecker(protocolName: "HTTP", attemptTimeout: HTTPClientDriver.responseTimeout)
       case .watches:
         RecoveryChecker(protocolName: "HTTP", attemptTimeout: HTTPClientDriver.idleTimeout)

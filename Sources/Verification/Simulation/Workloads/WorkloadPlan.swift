@@ -41,6 +41,8 @@ package struct WorkloadPlan: Equatable, Sendable {
   var unreleasedGrantPercentage: UInt64 = 3
   /// Whether clients sometimes abandon a call, or write with an old fencing token.
   var hasCarelessClients = false
+  /// The prefixes that native clients watch.
+  var watchPrefixes = ["", "k", "n", "e", "a"]
   /// The maximum number of padding bytes in a value.
   package var maxPadding: UInt64 = 40
   /// The internal thresholds, in bytes, that the sizes of some values are chosen around.
