@@ -107,7 +107,7 @@ struct Progress: Hashable, Sendable {
     case .probe:
       expireProbe(before: ack.round)
       // An acknowledgment that predates the probe must not end it, or its entries would be resent.
-      let predatesProbe = probeRound != nil && ack.received < probeEnd
+      let predatesProbe = pendingReadIndex != nil || probeRound != nil && ack.received < probeEnd
       if next >= self.next, !predatesProbe { becomeReplicate(next: next, in: round) }
     case .replicate:
       if hasLostEntries(received: ack.received, round: ack.round) { becomeProbe(next: next) }
