@@ -382,7 +382,7 @@ package struct Replica: Sendable {
     reviewClaims(now: now)
     recordOwnCommit(now: now)
     proposeTimeAdvance(now: now)
-    proposals.listPendingRequests(now: now, &waiterBudget)
+    proposals.listPendingRequests(now: now, workLimit: policy.limits.waiterWork)
   }
 
   /// Updates the disk space levels, this node's report to the leader, and the Raft settings that

@@ -62,16 +62,15 @@ import Testing
   private static var pairs: [(first: Attempt, second: Attempt, isShared: Bool)] {
     let put = Attempt(identity: oneShot())
     let plain = Attempt(identity: oneShot(isStandalone: false))
-    let open = Attempt(
-      identity: oneShot(),
-      command: .openSession(OpenSession(ttl: 9000, label: []))
-    )
+    let bare = Attempt(identity: oneShot(fingerprint: 0))
     let acquire = Acquire([Acquire.Target([1], .exclusive)], wait: 1000)
     let unshared = [
       Attempt(identity: session(0)),
       Attempt(identity: session(1), command: .keepAlive),
       Attempt(identity: oneShot(), command: .renewLeases([5])),
       Attempt(identity: session(1), command: .acquire(acquire)),
+      // An HTTP lock request repeats this to keep its key, and to find its session for `cancel`.
+      Attempt(identity: oneShot(), command: .openSession(OpenSession(ttl: 9000, label: []))),
     ]
     return unshared.map { ($0, $0, false) } + [
       (put, put, true),
@@ -80,9 +79,9 @@ import Testing
       (plain, Attempt(identity: oneShot(isStandalone: false, seconds: 31)), false),
       (put, Attempt(identity: oneShot(fingerprint: 8)), false),
       (put, Attempt(identity: oneShot(), credential: Credential(token: "second")), false),
-      (put, open, false),
-      // To cancel an HTTP lock request, a client repeats the request that opened its session.
-      (open, open, true),
+      (put, Attempt(identity: oneShot(), command: .grantLease(ttl: 9000)), false),
+      (bare, bare, true),
+      (bare, Attempt(identity: oneShot(fingerprint: 0, seconds: 31)), false),
       (Attempt(identity: session(2)), Attempt(identity: session(2, firstIncomplete: 2)), true),
       (Attempt(identity: session(2)), Attempt(identity: session(3)), false),
     ]
@@ -120,8 +119,8 @@ import Testing
     let attempt = Attempt(identity: Self.oneShot())
     let tickets = (0...PendingRequests.maxWaiterCount).map { _ in send(attempt, to: leader) }
     let unknown = Reply.failure(Failure(.leadershipLost))
-    #expect(tickets.compactMap { cluster.replies[$0] } == [unknown])
-    #expect(cluster.replies[tickets[0]] == unknown)
+    #expect(tickets.count { cluster.replies[$0] != nil } == 1)
+    #expect(cluster.replies[tickets[0]] == .failure(Failure(.timedOut)))
     if losesLeadership { cluster.isolated = [leader] }
     resumeReplication()
     cluster.run(for: .seconds(1))

@@ -6,7 +6,8 @@ import RoostWire
 /// A retry waits for the reply to the pending attempt, instead of adding a copy to the log. On a
 /// slow link, those copies would delay other requests, which would then be retried too.
 ///
-/// The table only saves work. The state machine still recognizes every duplicate that it applies.
+/// The state machine still recognizes every duplicate that it applies. A retry that waits here
+/// isn't applied, so it doesn't extend the time for which the reply is stored.
 struct PendingRequests: Sendable {
   /// The fields that must be equal for the state machine to give two requests the same reply.
   struct Key: Hashable, Sendable {
@@ -20,9 +21,10 @@ struct PendingRequests: Sendable {
     init?(_ request: borrowing Span<UInt8>, of credential: Credential = .none) {
       let header = RequestHeader(request)
       var input = request.extracting(...)
-      // An earlier renewal's reply would overstate the TTL. An acquire's reply changes when it
-      // leaves the lock's queue, and a retry is how a client that missed that event learns of it.
-      guard let kind = header.kind, kind != .acquire, !header.traits.isRenewal,
+      // An earlier renewal's reply would overstate the TTL. A lock request repeats its acquire to
+      // learn of a missed grant, and the opening of its session to keep its idempotency key.
+      guard let kind = header.kind, !header.traits.isRenewal, kind != .acquire,
+        kind != .openSession,
         let identity = try? RequestIdentity(decoding: &input)
       else { return nil }
       switch identity {
@@ -30,7 +32,9 @@ struct PendingRequests: Sendable {
       case .session(let session, let sequence, _):
         self.identity = .session(session, sequence, firstIncomplete: .zero)
       case .oneShot(let id, let expiry):
-        self.identity = .oneShot(id, expiry: id.isStandalone ? .zero : expiry)
+        // Without a fingerprint, a reply is kept only until the latest expiry in the log.
+        let isKeptPastExpiry = id.isStandalone && id.fingerprint != 0
+        self.identity = .oneShot(id, expiry: isKeptPastExpiry ? .zero : expiry)
       }
       self.credential = Request.credential(in: request) ?? credential
       self.kind = kind

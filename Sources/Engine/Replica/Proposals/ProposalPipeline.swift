@@ -221,9 +221,10 @@ package struct ProposalPipeline: Sendable {
   // MARK: Retries
 
   /// Lists the batched and proposed requests as pending, if the oldest has waited for long.
-  mutating func listPendingRequests(now: Instant, _ budget: inout WorkBudget) {
+  mutating func listPendingRequests(now: Instant, workLimit: Int) {
     let oldest = proposedBatches.lazy.compactMap(\.arrivedAt).first ?? batch.oldestArrival
     guard let oldest, now >= oldest.advanced(by: Self.listingDelay) else { return }
+    var budget = WorkBudget(limit: workLimit)
     for index in proposedBatches.indices where proposedBatches[index].canList {
       guard !budget.isExhausted else { return }
       pending.list(&proposedBatches[index], &budget)

@@ -235,10 +235,7 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) {
-    if !proposals.pending.isEmpty, attachRetry(bytes, of: credential, from: waiter, into: &effects)
-    {
-      return
-    }
+    if attachRetry(bytes, of: credential, from: waiter, into: &effects) { return }
     let header = RequestHeader(bytes)
     var sender = OpenBatch.Sender(credential: credential, arrivedAt: now)
     if state.isAuthEnabled {
@@ -265,12 +262,11 @@ extension Replica {
     #if INJECTED_BUGS
     if injectedBug == .pendingRetriesLogged { return false }
     #endif
-    guard !isHalted, let key = PendingRequests.Key(bytes, of: credential),
-      proposals.pending.contains(key)
+    guard !proposals.pending.isEmpty, !isHalted,
+      let key = PendingRequests.Key(bytes, of: credential), proposals.pending.contains(key)
     else { return false }
     if let displaced = proposals.pending.attach(waiter, to: key) {
-      // This error tells the client that the outcome is unknown, and that it may retry.
-      respond(displaced, Failure(.leadershipLost), into: &effects)
+      respond(displaced, Failure(.timedOut), into: &effects)
     }
     return true
   }
