@@ -149,7 +149,8 @@ import Testing
 
   @Test func coversEveryInjectedBug() {
     let coveredBugs = Set((Self.nodeCases + Self.clusterCases).map(\.bug))
-    #expect(Set(ConsensusBug.allCases).subtracting(coveredBugs) == [])
+    // Needless copies violate no safety property, so only the simulator finds them.
+    #expect(Set(ConsensusBug.allCases).subtracting(coveredBugs) == [.resendForStaleReplies])
   }
 
   @Test(.slow, arguments: nodeCases)

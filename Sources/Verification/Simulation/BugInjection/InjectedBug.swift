@@ -46,8 +46,9 @@ package enum InjectedBug: Equatable, Sendable {
 
   /// Returns whether `plan` is of the kind that finds the bug in the least time.
   package func isWorthSearching(with plan: SimulationPlan) -> Bool {
-    if [.raft(.resendForStaleReplies), .replica(.pendingRetriesLogged)].contains(self) {
-      return plan.hasLoad
+    if self == .replica(.pendingRetriesLogged) { return plan.load != nil }
+    if self == .raft(.resendForStaleReplies) {
+      return plan.load?.bottleneck == .uplink && plan.load?.trigger == .pausedFollower
     }
     if case .frontend = self {
       // The requests must share a turn with a commit, which is likelier if turns start late.

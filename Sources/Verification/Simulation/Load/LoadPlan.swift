@@ -86,11 +86,11 @@ extension SimulationPlan {
   fileprivate static let loadHistoryRevisions: UInt64 = 32
 
   /// Returns whether a seed's plan checks recovery under load, as those that end in 9 do.
-  package static func hasLoad(seed: UInt64) -> Bool { seed % 10 == 9 }
+  static func hasLoad(seed: UInt64) -> Bool { seed % 10 == 9 }
 
-  /// Whether the plan checks recovery under load.
-  package var hasLoad: Bool {
-    lifecycle.procedures.contains { if case .load = $0 { true } else { false } }
+  /// The load under which the plan checks recovery, if any.
+  var load: LoadPlan? {
+    if case .load(let load)? = lifecycle.procedures.first { load } else { nil }
   }
 
   /// Creates a plan whose only fault is the trigger of a load.
