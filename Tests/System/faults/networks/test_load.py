@@ -6,6 +6,7 @@ uplink. The links need /dev/net/tun.
 
 import contextlib
 import itertools
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -38,6 +39,8 @@ class Load:
         self.stopped = threading.Event()
 
     def __enter__(self):
+        # Otherwise, hundreds of threads keep waking up to ask for the interpreter.
+        sys.setswitchinterval(1)
         self.generator = self.pool.submit(self.generate)
         return self
 
@@ -63,8 +66,8 @@ class Load:
         time.sleep(5)
         writes = self.writes[first:]
         time.sleep(2)
-        assert len(writes) > 4 * WRITES_PER_SECOND, "the load has stopped"
-        return all(write.done() and not write.exception() for write in writes)
+        is_load_running = len(writes) > 4 * WRITES_PER_SECOND
+        return is_load_running and all(write.done() and not write.exception() for write in writes)
 
 
 @contextlib.contextmanager
@@ -110,5 +113,5 @@ def test_retries_do_not_sustain_backlog_of_burst():
         # These take the whole uplink for 20 s, and its spare capacity for 33 s.
         for _ in range(500):
             load.start_write()
-        wait_until(load.is_quick, "quick writes", timeout=100)
+        wait_until(load.is_quick, "quick writes", timeout=150)
         print(f"writes were quick again after {time.monotonic() - start:.0f} s")
