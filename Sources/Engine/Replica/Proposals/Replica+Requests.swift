@@ -235,7 +235,9 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) {
-    if attachRetry(bytes, of: credential, from: waiter, into: &effects) { return }
+    if !proposals.pending.isEmpty {
+      if attachRetry(bytes, of: credential, from: waiter, into: &effects) { return }
+    }
     let header = RequestHeader(bytes)
     var sender = OpenBatch.Sender(credential: credential, arrivedAt: now)
     if state.isAuthEnabled {
@@ -253,6 +255,7 @@ extension Replica {
   }
 
   /// Makes a request share the reply of its pending attempt, and returns `false` if it has none.
+  @inline(never)
   private mutating func attachRetry(
     _ bytes: borrowing Span<UInt8>,
     of credential: Credential,
@@ -262,8 +265,8 @@ extension Replica {
     #if INJECTED_BUGS
     if injectedBug == .pendingRetriesLogged { return false }
     #endif
-    guard !proposals.pending.isEmpty, !isHalted,
-      let key = PendingRequests.Key(bytes, of: credential), proposals.pending.contains(key)
+    guard !isHalted, let key = PendingRequests.Key(bytes, of: credential),
+      proposals.pending.contains(key)
     else { return false }
     if let displaced = proposals.pending.attach(waiter, to: key) {
       respond(displaced, Failure(.timedOut), into: &effects)
@@ -379,6 +382,7 @@ extension Replica {
     respond(waiter, failure.encoded().span, into: &effects)
   }
 
+  @inline(__always)
   mutating func respond(
     _ waiter: Waiter,
     _ bytes: borrowing Span<UInt8>,
@@ -391,10 +395,19 @@ extension Replica {
       effects.replies.append(ReplyLocation(ticket: ticket, range: start..<effects.replyBytes.count))
     case .member(let ticket):
       effects.forwards.append(Forward(ticket: ticket, isReply: true, bytes: bytes.copied()))
-    case .pending(let key):
-      for waiter in proposals.pending.takeWaiters(of: key) {
-        respond(waiter, bytes, into: &effects)
-      }
+    case .pending(let key): respondToAttempts(of: key, bytes, into: &effects)
     }
+  }
+
+  /// Answers every attempt of a pending request.
+  ///
+  /// This is out of line so that `respond` isn't recursive, which would keep it from being inlined.
+  @inline(never)
+  private mutating func respondToAttempts(
+    of key: PendingRequests.Key,
+    _ bytes: borrowing Span<UInt8>,
+    into effects: inout ReplicaEffects
+  ) {
+    for waiter in proposals.pending.takeWaiters(of: key) { respond(waiter, bytes, into: &effects) }
   }
 }
