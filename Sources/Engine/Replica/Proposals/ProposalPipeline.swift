@@ -374,6 +374,7 @@ package struct OpenBatch: Sendable {
   /// Returns whether a request may skip the backlog.
   ///
   /// Anyone can send renewals, so a user gets only three quarters of the space that others left.
+  @inline(__always)
   private func isUrgent(_ header: RequestHeader, from user: UInt64) -> Bool {
     (byteCount > LogEntry.payloadLimit || worstCaseWork > 2 * WorkBudget.maxAtomicCost)
       && header.isSmallRenewal
