@@ -71,7 +71,7 @@ import Testing
     "The leader's process exits", "The leader's host fails or hangs", "The hosts are overloaded",
     "A follower is loading a snapshot from the leader", "A disk returns corrupt data",
     "A data directory is replaced with an older copy", "The last log segment is missing at startup",
-    "A client's host vanishes", "The name server is slow or down",
+    "A client's host vanishes", "The name server is slow or down", "`kvd` crashes",
     "The reader of a node's log stops reading", "A sector of the last log write turns to zeros",
   ]
 
