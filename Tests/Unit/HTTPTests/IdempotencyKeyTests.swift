@@ -56,6 +56,17 @@ import Testing
     #expect(server.state.revision == revision)
   }
 
+  /// A node receives the retry at the end of the window, and it takes `delay` to reach the log.
+  @Test(arguments: [14, 16, 44]) func delayedRetryWithRandomKeyRunsOnce(delay: Int) {
+    var server = CodecTestServer()
+    let first = server.sendRequest("POST /v1/txn", Self.key, body: Self.increment)
+    server.advanceTime(.seconds(45 + delay))
+    server.clusterTimeLag = .seconds(delay)
+    let retry = server.sendRequest("POST /v1/txn", Self.key, body: Self.increment)
+    #expect(delay < 15 ? retry == first : retry.body.contains(#""outcome":"unknown""#))
+    #expect(server.sendRequest("GET /v1/keys/count").body == "1")
+  }
+
   @Test(arguments: [-5000, 0, 45_000] as [Int64])
   func uuidV7RunsOnceWheneverItIsRetried(age: Int64) {
     for delay in [1, 40, 50, 51, 59, 61, 100] {

@@ -8,6 +8,8 @@ extension HTTPScope {
   private static let retryWindow: Int64 = 45_000
   /// The difference between two wall clocks that a UUIDv7 tolerates, in milliseconds.
   private static let clockTolerance: Int64 = 5000
+  /// The time for which the store keeps a reply, in milliseconds.
+  private static let retention: Int64 = 60_000
 
   /// Returns a request ID derived from the `Idempotency-Key` header.
   ///
@@ -60,11 +62,13 @@ extension HTTPScope {
   /// 1. The first attempt is accepted at t - 5 s or later, so its reply is kept until t + 55 s.
   /// 2. Every attempt expires by t + 50 s on the clock of the node that received it.
   /// 3. The remaining 5 s cover the difference between the clocks of the two nodes.
+  ///
+  /// Another UUID has no timestamp, so each attempt must be treated as the last of its window.
   private func attemptLifetime(
     of key: IdempotencyKey,
     extraWindow: Int64
   ) throws(HTTPError) -> Int64 {
-    guard let creationTime = key.creationTime else { return Self.retryWindow }
+    guard let creationTime = key.creationTime else { return Self.retention - Self.retryWindow }
     let age = context.wallTime - creationTime
     guard age <= Self.retryWindow else {
       let limit = Self.retryWindow + extraWindow
