@@ -214,6 +214,18 @@ import Testing
     ShortSimulation.expect(.healthReportDegraded, in: plan)
   }
 
+  /// With seed 47, a member misses the comparison, so the other two look split and writes stop.
+  @Test(.slow) func clientsRecoverFromBriefSplit() {
+    for seed in UInt64(47)...scaled(47, full: 150) {
+      var plan = ShortSimulation.makePlan(seed: seed)
+      plan.settings.electionTimeout = .seconds(1) ... .seconds(2)
+      plan.httpClients = [HTTPClientPlan(.etcd)]
+      plan.lifecycle.procedures = [.probeHealth(.divergence)]
+      let report = SimulatedCluster(plan, frontends: allFrontends).run()
+      #expect(report.passed, "seed \(seed): \(report)")
+    }
+  }
+
   @Test(.slow) func detectsHealthReportThatIgnoresFaults() {
     var plan = ShortSimulation.makePlan()
     plan.lifecycle.procedures = [.probeHealth(.stalledDisk)]

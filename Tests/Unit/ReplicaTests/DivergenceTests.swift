@@ -1,10 +1,11 @@
 import RoostBase
 import RoostRaft
-import RoostReplica
 import RoostStore
 import RoostWire
 import TestSupport
 import Testing
+
+@testable import RoostReplica
 
 #if INJECTED_BUGS
 /// Tests detection and repair of state divergence caused by a bug in a single member.
@@ -163,6 +164,46 @@ import Testing
       )
       return
     }
+  }
+
+  // Invariants: A15.
+  @Test(arguments: 0...1) func splitEndsOnAllMembersOnceMajorityAgrees(leader: Int) throws {
+    var cluster = Self.makeCluster()
+    try Self.makeLeader(leader, in: &cluster)
+    cluster.isolated = [2]
+    Self.causeDivergence(&cluster, from: leader)
+    cluster.run(for: .seconds(3))
+    let rejectedRead = cluster.query("k", .linearizable, at: 1 - leader, 3)
+    cluster.run(for: .milliseconds(100))
+    #expect(cluster.replies[rejectedRead] == .failure(Failure(.diverged)))
+    cluster.isolated = []
+    cluster.run(for: .seconds(1.5))
+    let reads = (0...2).map { cluster.query("k", .linearizable, at: $0, 4 + UInt64($0)) }
+    cluster.run(for: .milliseconds(100))
+    for reply in reads.map({ cluster.replies[$0] }) {
+      guard case .value(_, let entry?) = reply else {
+        Issue.record("expected a value, got \(String(describing: reply))")
+        return
+      }
+      #expect(entry.value == Array("1".utf8))
+    }
+  }
+
+  /// The leader steps down on finding that it has diverged, so the follower gets no verdict.
+  // Invariants: A15.
+  @Test func splitDoesNotEndOnDivergedFollower() throws {
+    let state = ReplicatedState().injecting(.conditionIgnored)
+    var cluster = ReplicaCluster(5, states: [0: state, 1: state])
+    try Self.makeLeader(0, in: &cluster)
+    cluster.isolated = [4]
+    Self.causeDivergence(&cluster, from: 0)
+    cluster.run(for: .seconds(3))
+    cluster.isolated = []
+    for _ in 0..<100 {
+      cluster.run(for: .milliseconds(20))
+      try #require(cluster.replicas[1].divergenceDetector.knowsOfSplit)
+    }
+    #expect(cluster.warnings[0].contains { $0.contains("agrees on the state again") })
   }
 
   /// The injected bug is in the replica's apply loop instead of the state machine.
