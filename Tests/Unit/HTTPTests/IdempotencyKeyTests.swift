@@ -91,6 +91,7 @@ import Testing
     var server = CodecTestServer()
     let response = server.sendRequest("PUT /v1/keys/a", timedKey(server.wallTime - Int64(age)))
     #expect(response.status.hasPrefix("422") && response.body.contains("idempotencyKey" + reason))
+    #expect(response.body.contains(#""unixTimeSeconds":\#(server.wallTime / 1000)}"#))
     #expect(server.requestCount == 0)
   }
 

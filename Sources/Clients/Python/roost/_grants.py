@@ -233,7 +233,8 @@ class Lock(Grant):
         # A dead connection must be noticed before the request's session expires.
         reply_time = min(wait + request.reply_time, max(0.6 * self._ttl, 1), STREAM_REPLY_TIME)
         request = request._replace(reply_time=reply_time, canceled=self._released)
-        # All attempts share a key, and with it the place in the queue.
+        # All attempts share a key, and with it the place in the queue. A UUIDv7 would expire during
+        # a long outage, which its session survives, and leave a request that can't be withdrawn.
         request = request.with_key(str(uuid.uuid4()))
         deadline = now() + wait + _ANSWER_TIMEOUT
         request.check_canceled()

@@ -18,7 +18,6 @@ import ssl
 import sys
 import threading
 import time
-import uuid
 from collections.abc import Callable
 from typing import Any, NamedTuple, cast
 
@@ -45,8 +44,8 @@ SEARCH_INTERVAL = 3
 MAX_REPLY_TIME = 12
 # The size above which a request may take a while to arrive.
 _CHUNK_SIZE = 64 << 10
-# The time for which the cluster recognizes a retry.
-_RETRY_WINDOW = 45
+# The difference between two clocks that the cluster tolerates.
+_CLOCK_TOLERANCE = 5
 # Lets an intermediate CA be trusted without its root. Python 3.9 has no name for this flag.
 _VERIFY_PARTIAL_CHAIN = 0x80000
 _KEY_REJECTIONS = ("idempotencyKeyExpired", "idempotencyKeyInFuture")
@@ -195,7 +194,8 @@ class Transport:
         self._idle = [collections.deque[socket.socket]() for _ in self.addresses]
         self._resolvers = {host: Resolver(host) for host, port in self.addresses if port}
         self._pid = os.getpid()
-        self._trusts_clock = True
+        # The seconds to add to this host's clock for the timestamp of an idempotency key.
+        self._clock_offset = 0
         self._left_stale_node_at = -math.inf
 
     def close(self) -> None:
@@ -205,27 +205,21 @@ class Transport:
     def write(self, request: Request, timeout: float | None = None) -> JSON:
         """Sends a write whose attempts share an idempotency key, so it is applied at most once."""
         deadline = now() + (self.timeout if timeout is None else timeout)
-        while self._trusts_clock:
-            # The cluster rejects an old UUIDv7, so even a suspended process can't repeat a write.
-            start = now()
+        is_last_key = False
+        while True:
+            # The cluster rejects an old UUIDv7, so even a paused process can't repeat a write.
+            key = _uuid7(self._clock_offset)
             try:
-                return self.request(request.with_key(_uuid7()), deadline - start).body
+                return self.request(request.with_key(key), deadline - now()).body
             except Error as error:
-                if error.code not in _KEY_REJECTIONS:
+                if error.code not in _KEY_REJECTIONS or is_last_key:
                     raise
-                if now() - start < _RETRY_WINDOW / 2:
-                    logger.warning("this host's clock differs from the cluster's: %s", error)
-                    self._trusts_clock = False
-        request = request.with_key(str(uuid.uuid4()))
-        return self.request(request, deadline - now(), retry_window=_RETRY_WINDOW).body
+            # Nodes whose clocks disagree could reject every key.
+            time.sleep(0.1)
+            is_last_key = now() >= deadline
 
-    def request(
-        self, request: Request, timeout: float | None = None, *, retry_window: float = math.inf
-    ) -> Response:
-        """Sends a request that is safe to repeat to each node in turn, until one completes it.
-
-        Retries end `retry_window` after the first attempt that may have been applied.
-        """
+    def request(self, request: Request, timeout: float | None = None) -> Response:
+        """Sends a request that is safe to repeat to each node in turn, until one completes it."""
         timeout = self.timeout if timeout is None else timeout
         patience = MAX_PATIENCE if len(request.body or b"") > _CHUNK_SIZE else self._patience
         request = request._replace(deadline=now() + timeout, patience=patience)
@@ -237,9 +231,9 @@ class Transport:
             try:
                 return Response(self.attempt(index, request), sent_at)
             except Error as error:
+                if "unixTimeSeconds" in error.details:
+                    self._adopt_node_time(error.details["unixTimeSeconds"])
                 reason = failures.record(index, error)
-            if reason.may_have_happened:
-                request = request._replace(deadline=min(request.deadline, sent_at + retry_window))
             # The network or the cluster may just be slow.
             if now() - sent_at >= request.patience:
                 request = request._replace(patience=min(2 * request.patience, MAX_PATIENCE))
@@ -332,6 +326,11 @@ class Transport:
         headers.update(request.headers, **self.credentials.headers())
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         return f"{request.method} {request.path} HTTP/1.1\r\n{lines}\r\n".encode() + body
+
+    def _adopt_node_time(self, unix_time: int) -> None:
+        self._clock_offset = offset = unix_time - time.time_ns() // 10**9
+        if abs(offset) >= _CLOCK_TOLERANCE:
+            logger.warning("this host's clock differs from the cluster's by %d s", abs(offset))
 
     def _exchange(self, index: int, request: Request, is_probe: bool = False) -> tuple[int, bytes]:
         """Returns the status and body of a node's response."""
@@ -544,6 +543,6 @@ def _parse_token(text: str) -> str:
     return token
 
 
-def _uuid7() -> str:
+def _uuid7(clock_offset: int) -> str:
     digits = os.urandom(9).hex()
-    return f"{time.time_ns() // 1_000_000:012x}7{digits[:3]}8{digits[3:]}"
+    return f"{time.time_ns() // 1_000_000 + clock_offset * 1000:012x}7{digits[:3]}8{digits[3:]}"

@@ -187,8 +187,8 @@ extension ReplicatedState {
     let hasFingerprint = id.fingerprint != 0
     guard !isRenewal || hasFingerprint else { return execute(command, by: caller, into: &output) }
     var key = OneShotKey(id: id, expiry: expiry, user: userID(of: credential))
-    // A node with an outdated cluster time chooses an early expiry, which must not shorten the
-    // period in which its client can retry.
+    // An attempt may expire early, because its key has no timestamp or its node has an outdated
+    // cluster time. That must not shorten the period in which its client can retry.
     if hasFingerprint, id.isStandalone {
       key.expiry = time.adding(nanoseconds: limits.maxOneShotTTL)
     }

@@ -26,7 +26,7 @@ struct LockAcquireExchange: HTTPExchange {
   private static let sequence = SequenceNumber(1)
   /// The interval at which a waiting request extends the retention of its `Idempotency-Key`.
   ///
-  /// The store keeps a key for 60 s, so a full retry window remains when the wait ends.
+  /// The store keeps a key for 60 s, so at least 45 s remain when the wait ends.
   private static let keyRefreshInterval = Duration.seconds(10)
   /// The errors that the session stores as the acquire's result, so that no attempt can succeed.
   private static let finalErrors: [ErrorCode] = [

@@ -24,7 +24,7 @@ extension HTTPScope {
       throw HTTPError(
         .invalidIdempotencyKey,
         "Idempotency-Key is not a UUID",
-        hint: "create one with uuidgen"
+        hint: "create a UUIDv7 for each write"
       )
     }
     let lifetime = UInt64(try attemptLifetime(of: key, extraWindow: extraWindow)) * 1_000_000
@@ -43,16 +43,23 @@ extension HTTPScope {
     let age = context.wallTime - creationTime
     let replyAge = Int64((max(context.clusterTime, time).rawValue - time.rawValue) / 1_000_000)
     guard age - replyAge <= Self.retryWindow + Self.clockTolerance else {
-      throw Self.keyExpired(age: age, limit: Self.retryWindow)
+      throw keyExpired(age: age, limit: Self.retryWindow)
     }
   }
 
-  private static func keyExpired(age: Int64, limit: Int64) -> HTTPError {
-    HTTPError(
+  private func keyExpired(age: Int64, limit: Int64) -> HTTPError {
+    timestampError(
       .idempotencyKeyExpired,
       "Idempotency-Key expired: it was created \(age) ms ago (limit \(limit) ms)",
       hint: "check whether an earlier attempt took effect, and check the client's clock"
     )
+  }
+
+  /// Returns an error with the node's time, from which a client can correct its next timestamp.
+  private func timestampError(_ code: HTTPErrorCode, _ message: String, hint: String) -> HTTPError {
+    var error = HTTPError(code, message, hint: hint)
+    error.details = [.init("unixTimeSeconds", .number(context.wallTime / 1000))]
+    return error
   }
 
   /// Returns the milliseconds after which this attempt may no longer take effect.
@@ -72,14 +79,14 @@ extension HTTPScope {
     let age = context.wallTime - creationTime
     guard age <= Self.retryWindow else {
       let limit = Self.retryWindow + extraWindow
-      guard age <= limit else { throw Self.keyExpired(age: age, limit: limit) }
+      guard age <= limit else { throw keyExpired(age: age, limit: limit) }
       return Self.retryWindow
     }
     guard -age <= Self.clockTolerance else {
-      throw HTTPError(
+      throw timestampError(
         .idempotencyKeyInFuture,
         "Idempotency-Key is \(-age) ms in the future (limit \(Self.clockTolerance) ms)",
-        hint: "synchronize the clocks, or use a random UUID (version 4)"
+        hint: "synchronize the clocks"
       )
     }
     return Self.retryWindow - age + Self.clockTolerance

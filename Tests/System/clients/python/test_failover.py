@@ -248,7 +248,7 @@ def test_mirror_recovers_from_compaction(nodes, limited_access):
 def test_clients_notice_restores(nodes, limited_access):
     """Restores one backup twice, under a mirror, a watch, a holder, and an unanswered write."""
     with connect(limited_access) as client, client.mirror("app/") as mirror:
-        increment = Request("POST", "/v1/txn", INCREMENT).with_key(roost._transport._uuid7())
+        increment = Request("POST", "/v1/txn", INCREMENT).with_key(roost._transport._uuid7(0))
         client._transport.request(increment)
         nodes.kvctl("backup", "create", "backup.roost")
         (holder := client.lock("app/restored", ttl=3600)).acquire()

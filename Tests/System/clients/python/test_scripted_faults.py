@@ -6,6 +6,8 @@ import pickle
 import queue
 import socket
 import threading
+import time
+import uuid
 import warnings
 from unittest import mock
 
@@ -69,7 +71,7 @@ def test_write_outlasts_idempotency_key_only_if_unsent(is_sent):
     replies = [
         roost.Unavailable("noQuorum", "", False, {"code": "noQuorum"}),
         roost.Unavailable("unreachable", "", is_sent),
-        roost.Error("idempotencyKeyExpired", "", True),
+        roost.Error("idempotencyKeyExpired", "", True, {"unixTimeSeconds": int(time.time())}),
         {"revision": 2},
     ]
     client = scripted(mock.Mock(side_effect=replies), timeout=120)
@@ -79,6 +81,40 @@ def test_write_outlasts_idempotency_key_only_if_unsent(is_sent):
         assert raised.value.may_have_happened
     else:
         assert client.put("a", "1") == 2
+
+
+@pytest.mark.parametrize("skew", [-600, 600])
+def test_write_has_expiring_key_despite_wrong_clock(skew):
+    """A node that was paused with an attempt in its buffer can reject only a UUIDv7 as too old."""
+    node_time = int(time.time()) + skew
+
+    def reject_unless_current(_, request):
+        key = uuid.UUID(request.headers["Idempotency-Key"])
+        assert key.version == 7
+        if abs((key.int >> 80) / 1000 - node_time) < 300:
+            return {"revision": 2}
+        code = "idempotencyKeyExpired" if skew > 0 else "idempotencyKeyInFuture"
+        raise roost.Error(code, "", False, {"unixTimeSeconds": node_time})
+
+    attempt = mock.Mock(side_effect=reject_unless_current)
+    client = scripted(attempt, timeout=0)
+    assert [client.put("a", "1"), client.put("a", "1")] == [2, 2]
+    assert attempt.call_count == 3
+
+
+def test_rejected_retry_corrects_clock():
+    rejection = roost.Error("idempotencyKeyExpired", "", True, {"unixTimeSeconds": 2**33})
+    client = scripted(mock.Mock(side_effect=[roost.Unavailable("timedOut", "", True), rejection]))
+    with raises_code("timedOut"):
+        client.put("a", "1")
+    assert client._transport._clock_offset > 0
+
+
+def test_write_backs_off_and_fails_if_nodes_keep_rejecting_its_key():
+    attempt = mock.Mock(side_effect=roost.Error("idempotencyKeyInFuture", ""))
+    with raises_code("idempotencyKeyInFuture") as raised:
+        scripted(attempt, timeout=0.3).put("a", "1")
+    assert not raised.value.may_have_happened and attempt.call_count < 10
 
 
 @pytest.mark.parametrize(
