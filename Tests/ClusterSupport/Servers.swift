@@ -390,7 +390,10 @@ package final class Servers {
     sourceLocation: SourceLocation = #_sourceLocation
   ) async throws {
     try await eventually(sourceLocation: sourceLocation) {
-      (1...count).compactMap { try? WireClient(to: endpoint($0)).status() }
+      // The admin socket needs no credentials if the test has enabled authentication.
+      (1...count).compactMap {
+        try? WireClient(to: "unix:\(directory)/d\($0)/admin.socket").status()
+      }
     } satisfies: { states in
       guard let leader = states.first(where: { $0.role == .leader }), leader.committed > .zero
       else { return false }

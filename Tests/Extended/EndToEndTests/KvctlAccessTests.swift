@@ -111,13 +111,12 @@ import Testing
     } else {
       try session.require("kvctl auth enable --token-file admin")
     }
-    // The read ensures that the node has the change, even if it is no longer the leader.
-    let socket = ["unix:\(servers.directory)/d\(node)/admin.socket"]
-    try session.require("kvctl get k", through: socket)
+    try await servers.waitForSync(of: node)
     for member in 1...3 { servers.crash(member) }
     // Recovery truncates the log at the marker, which precedes every auth change.
     if corruptsLog { try corruptMarker(in: "\(servers.directory)/d\(node)", session) }
     try servers.start(node, ["--bootstrap"])
+    let socket = ["unix:\(servers.directory)/d\(node)/admin.socket"]
     #expect(
       try session.require("kvctl get k --local", through: socket).output == "secret"
     )
