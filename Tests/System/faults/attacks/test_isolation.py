@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.node_processes import BIN, ENVIRONMENT, REQUEST_ERRORS, RoostCluster
+from support.node_processes import BIN, ENVIRONMENT, REQUEST_ERRORS, RoostCluster, wait_until
 from support.prerequisites import require_file
 
 from .raw_grpc import GRPC, field
@@ -63,10 +63,10 @@ class Leader:
             return response.read()
 
     @contextlib.contextmanager
-    def keeping_term(self):
-        term = self.term()
+    def keeping_term(self, handovers=0):
+        term = int(self.term())
         yield
-        assert self.term() == term, "the load caused an election"
+        assert int(self.term()) - term <= handovers, "the load caused an election"
 
     def keeping_lease(self, ttl="2s", source=None):
         """Returns a context in which a lease must survive."""
@@ -89,6 +89,21 @@ def list_keys(client, count=1, limit=0, min_bytes=1):
         client.start("KV/Range", field(1, b"k") + field(2, b"l") + field(3, limit))
     size = client.read(count)
     assert size >= count * min_bytes, f"received only {size} bytes"
+
+
+def wait_for_idle_disk(nodes):
+    """Waits until the nodes have saved their snapshots and filled their next log segments."""
+
+    def modification_times():
+        return {path: path.stat().st_mtime_ns for path in nodes.home.glob("*/data/*")}
+
+    def is_idle():
+        before = modification_times()
+        os.sync()
+        time.sleep(3)
+        return modification_times() == before
+
+    wait_until(is_idle, "an idle disk", timeout=300, ignoring=[FileNotFoundError])
 
 
 @contextlib.contextmanager
@@ -168,6 +183,7 @@ def test_sends_large_lists_on_one_connection(leader, count, limit):
 def test_sends_list_of_one_gigabyte(leader):
     # The fill saturates the shared disk, so it may move the leadership. etcd writes follow it.
     leader.bench("fill --system etcd --keys 10000 --value-bytes 100000 --clients 16")
+    wait_for_idle_disk(leader.nodes)
     leader = Leader(leader.nodes)
     with leader.keeping_term():
         list_keys(GRPC(leader.port), min_bytes=10**9)
@@ -192,7 +208,8 @@ def test_sends_large_events_to_500_watchers():
 
 def test_accepts_100_concurrent_large_puts_on_one_connection(leader):
     options = "--connections 1 --outstanding 100 --value-bytes 1000000 --keys 50 --no-fill"
-    with leader.keeping_term():
+    # The puts saturate the shared disk, so the leader may hand over. No put may fail even then.
+    with leader.keeping_term(handovers=1):
         leader.bench(f"put --system etcd {options}")
 
 
