@@ -80,6 +80,16 @@ system_tests() {
     tee -a "$logs/system-tests.log"
 }
 
+# Starts a local cluster, reads a write back, and deletes the cluster.
+check_local_cluster() {
+  step "local cluster"
+  trap './cluster.sh clean' EXIT
+  ./cluster.sh start
+  eval "$(./cluster.sh env)"
+  kvctl put greeting hello
+  [[ $(kvctl get greeting) == hello ]] || die "kvctl read another value"
+}
+
 need_root() { ((EUID == 0)) || die "this stage needs root"; }
 
 # MARK: Swift tests

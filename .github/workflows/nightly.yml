@@ -27,6 +27,7 @@ jobs:
           - tsan
           - asan
           - macos
+          - swiftbuild
           - setups secure dashboard
           - networks limits attacks
           - incidents
