@@ -15,6 +15,7 @@ import multiprocessing
 import os
 import random
 import select
+import signal
 import struct
 import subprocess
 import time
@@ -39,6 +40,8 @@ def open_device(host):
 
 def relay(devices, delays, loss):
     """Forwards IPv4 packets until the parent exits. The caller's links have no loss."""
+    # The parent ends the relay with SIGTERM, for which its own handler would print a traceback.
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
     hosts = {device: host for host, device in devices.items()}
     queue, order, parent = [], itertools.count(), os.getppid()
     while os.getppid() == parent:
