@@ -210,7 +210,7 @@ def test_accepts_100_concurrent_large_puts_on_one_connection(leader):
     options = "--connections 1 --outstanding 100 --value-bytes 1000000 --keys 50 --no-fill"
     # The puts saturate the shared disk, so the leader may hand over. No put may fail even then.
     with leader.keeping_term(handovers=1):
-        leader.bench(f"put --system etcd {options}")
+        leader.bench(f"put --system etcd --warmup 0 {options}")
 
 
 def test_serves_others_beside_50_clients_that_never_read(leader, cleanup):
