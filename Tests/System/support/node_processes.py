@@ -9,6 +9,7 @@ import itertools
 import json
 import os
 import re
+import shutil
 import signal
 import socket
 import ssl
@@ -155,6 +156,15 @@ class Servers:
         process = self.processes.pop(index)
         process.kill()
         process.wait()
+
+    def stop(self, index):
+        process = self.processes.pop(index)
+        process.terminate()
+        assert process.wait(60) == 0, "the graceful shutdown failed"
+
+    def wipe(self, index):
+        self.kill(index)
+        shutil.rmtree(self.data(index))
 
     @contextlib.contextmanager
     def freezing(self, index):
@@ -336,6 +346,20 @@ class RoostCluster(Cluster):
     def enable_auth(self):
         self.kvctl("auth", "enable")
         self.token = (self.home / "profile/tokens/roost").read_text().strip()
+
+    def served_certificate(self, index):
+        host, port = self.endpoints[index].split(":")
+        context = ssl.create_default_context(cafile=self.tls.ca)
+        context.load_cert_chain(self.tls.certificate, self.tls.key)
+        connection = socket.create_connection((host, int(port)), timeout=60)
+        with context.wrap_socket(connection, server_hostname=host) as secured:
+            return secured.getpeercert(binary_form=True)
+
+    def rotate_certificates(self):
+        old = set(map(self.served_certificate, self.processes))
+        self.kvctl("setup", "--renew")
+        for index in self.processes:
+            wait_until(lambda: self.served_certificate(index) not in old, "a new certificate")
 
 
 class EtcdCluster(Cluster):

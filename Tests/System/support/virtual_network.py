@@ -94,6 +94,11 @@ class Network:
         self.run(host, f"ip link set wan{host} mtu {self.mtu} txqueuelen 5000 up")
         self.run(host, "ip link set lo up")
 
+    def use_cubic(self):
+        """Selects Linux's default congestion control, whichever this machine has configured."""
+        for host in [*self.holders, CLIENT]:
+            self.run(host, f"ip route add 10.74.0.0/25 dev wan{host} congctl cubic")
+
     def namespace(self, host):
         return Path(f"/proc/{self.holders[host].pid}/ns/net")
 
