@@ -214,8 +214,8 @@ import Testing
     ShortSimulation.expect(.healthReportDegraded, in: plan)
   }
 
-  /// With seed 47, a member misses the comparison, so the other two look split and writes stop.
-  @Test(.slow) func clientsRecoverFromBriefSplit() {
+  /// With seed 47, a new leader begins a comparison in the turn that commits its first entry.
+  @Test(.slow) func oneDivergedMemberDoesNotStopWrites() {
     for seed in UInt64(47)...scaled(47, full: 150) {
       var plan = ShortSimulation.makePlan(seed: seed)
       plan.settings.electionTimeout = .seconds(1) ... .seconds(2)

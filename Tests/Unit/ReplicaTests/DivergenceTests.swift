@@ -167,26 +167,19 @@ import Testing
   }
 
   // Invariants: A15.
-  @Test(arguments: 0...1) func splitEndsOnAllMembersOnceMajorityAgrees(leader: Int) throws {
-    var cluster = Self.makeCluster()
-    try Self.makeLeader(leader, in: &cluster)
-    cluster.isolated = [2]
-    Self.causeDivergence(&cluster, from: leader)
+  @Test func splitDoesNotEndOnRepairedFollower() throws {
+    let state = ReplicatedState().injecting(.conditionIgnored)
+    var cluster = ReplicaCluster(4, states: [0: state, 1: state])
+    cluster.savesSnapshots = true
+    try Self.makeLeader(2, in: &cluster)
+    Self.causeDivergence(&cluster, from: 2)
     cluster.run(for: .seconds(3))
-    let rejectedRead = cluster.query("k", .linearizable, at: 1 - leader, 3)
-    cluster.run(for: .milliseconds(100))
-    #expect(cluster.replies[rejectedRead] == .failure(Failure(.diverged)))
-    cluster.isolated = []
-    cluster.run(for: .seconds(1.5))
-    let reads = (0...2).map { cluster.query("k", .linearizable, at: $0, 4 + UInt64($0)) }
-    cluster.run(for: .milliseconds(100))
-    for reply in reads.map({ cluster.replies[$0] }) {
-      guard case .value(_, let entry?) = reply else {
-        Issue.record("expected a value, got \(String(describing: reply))")
-        return
-      }
-      #expect(entry.value == Array("1".utf8))
+    _ = cluster.replicas[3].repairCorruptState(now: cluster.now)
+    for _ in 0..<100 {
+      cluster.run(for: .milliseconds(10))
+      try #require(cluster.replicas[3].divergenceDetector.knowsOfSplit)
     }
+    #expect(cluster.warnings[3].contains { $0.contains("state repaired") })
   }
 
   /// The leader steps down on finding that it has diverged, so the follower gets no verdict.

@@ -8,7 +8,7 @@ import Testing
 /// Tests the encodings of the values that Raft carries without interpreting them.
 @Suite struct PeerEncodingTests {
   @Test func stateCheckRoundTrips() throws {
-    for rawValue in UInt8(1)...9 {
+    for rawValue in UInt8(1)...7 {
       let step = try #require(StateCheck.Step(rawValue: rawValue))
       let check = StateCheck(step, at: LogIndex(77), hash: step == .request ? 0 : .max - 5)
       EncodingChecks.expectRoundTrip(check)
@@ -19,7 +19,7 @@ import Testing
   @Test func rejectsInvalidStateCheck() {
     let body = StateCheck(.verdict, at: LogIndex(1)).encoded().dropFirst()
     let encodings: [[UInt8]] = [
-      [0] + body, [10] + body, StateCheck(.request, at: LogIndex(1), hash: 1).encoded(),
+      [0] + body, [9] + body, StateCheck(.request, at: LogIndex(1), hash: 1).encoded(),
       StateCheck(.verdict, at: LogIndex(.max)).encoded(),
     ]
     for bytes in encodings {

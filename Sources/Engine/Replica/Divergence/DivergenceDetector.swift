@@ -137,7 +137,6 @@ struct DivergenceDetector: Sendable {
       if recordedCheck.hash != check.hash { return [.diverge(at: check.index)] }
     case .split:
       splitNoticeExpiry = now.advanced(by: consensus.settings.electionTimeout.upperBound * 5)
-    case .splitEnded: splitNoticeExpiry = nil
     case .halted, .applied: break
     }
     return []
@@ -198,10 +197,7 @@ struct DivergenceDetector: Sendable {
     comparison = nil
   }
 
-  mutating func didRepair() {
-    minRepairIndex = nil
-    splitNoticeExpiry = nil
-  }
+  mutating func didRepair() { minRepairIndex = nil }
 
   // MARK: Leader
 
@@ -287,13 +283,7 @@ struct DivergenceDetector: Sendable {
     if comparison.includesMachine { isMachineSplit = false }
     if isSplit, !isMachineSplit {
       isSplit = false
-      splitNoticeExpiry = nil
       actions.append(.warn("a majority of the members agrees on the state again; resuming writes"))
-      // The other members may have diverged, so they keep the notice until it expires.
-      let id = consensus.id
-      for (other, hash) in comparison.responses where hash == majorityHash && other != id {
-        actions.append(.send(StateCheck(.splitEnded, at: comparison.index), to: other))
-      }
     }
     let verdict = StateCheck(.verdict, at: comparison.index, hash: majorityHash)
     for (other, hash) in comparison.responses where hash != majorityHash {

@@ -34,8 +34,11 @@ extension Replica {
       return perform(divergenceDetector.announceHalt(before: index, in: consensus, now: now), now)
     }
     let version = state.level.machine > 0 ? features.level.machine : 0
+    // `committed` catches up only at the end of the turn. Another member may already have applied
+    // more than that, and couldn't report its hash.
+    let index = consensus.commitIndex
     perform(
-      divergenceDetector.compare(at: committed, in: consensus, machineVersion: version, now: now),
+      divergenceDetector.compare(at: index, in: consensus, machineVersion: version, now: now),
       now
     )
   }

@@ -18,8 +18,6 @@ struct StateCheck: Hashable, Sendable {
     case applied = 7
     /// The leader has found that no majority shares one state.
     case split = 8
-    /// The leader that announced a split has found a majority that includes the recipient.
-    case splitEnded = 9
   }
 
   let step: Step
