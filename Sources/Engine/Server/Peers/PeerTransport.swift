@@ -268,9 +268,11 @@ struct PeerTransport: Sendable {
   ///
   /// `backlog` is the number of bytes that the peer's kernel hasn't acknowledged. Without any, the
   /// peer is probably just busy, and with many, the link may be saturated. Both get more time.
+  /// Every probe gets at least two timeouts, because measuring the progress of the data ahead of it
+  /// starts only after the first.
   func failedProbe(on id: ConnectionID, backlog: Int, now: Instant) -> Instant? {
     guard let (index, lane) = locate(id), let probe = links[index][lane].probe else { return nil }
-    let factor = backlog <= 0 || now < links[index].congestedUntil ? 8 : backlog > 4096 ? 3 : 1
+    let factor = backlog <= 0 || now < links[index].congestedUntil ? 8 : backlog > 4096 ? 3 : 2
     let timeout = probeTimeout * factor + min(links[index].roundTrip * 10, .seconds(2))
     return now >= probe.progressAt.advanced(by: timeout) ? probe.sentAt : nil
   }
