@@ -271,4 +271,34 @@ import Testing
     let reply = try Reply(decodingAll: try network.call(.query, query, on: 1, over: client.id))
     #expect(reply.errorCode == .notAuthenticated, "the rule applies to open connections")
   }
+
+  /// The leader's notices wait behind the append, which may also stall for longer than they last.
+  @Test(arguments: [Duration.zero, .seconds(2)])
+  func emptyNodeAcceptsSlowFirstAppend(stall: Duration) throws {
+    let network = try ServerNetwork()
+    try network.createCluster()
+    for key: UInt8 in 1...8 {
+      try network.execute(
+        .operation(.put(Put(key: [key], value: Array(repeating: 0, count: 1000))))
+      )
+    }
+    try network.start(4)
+    network.slowLinks[4] = 40
+    let incarnation = network[4].consensus.incarnation.rawValue
+    let update = MemberUpdate(
+      NodeID(4),
+      .learner,
+      incarnation: incarnation,
+      address: Array("m4".utf8)
+    )
+    var change = MembershipChange([update])
+    change.repliesImmediately = true
+    try network.administer(.change(change))
+    try network.run(for: .milliseconds(500))
+    network.slowLinks[4] = 0
+    try network.run(for: stall)
+    network.slowLinks[4] = 40
+    try network.run(for: .seconds(3))
+    #expect(network[4].consensus.lastIndex > LogIndex(8))
+  }
 }

@@ -45,8 +45,15 @@ struct BootstrapState: Sendable {
     notices[peer] = (notice, deadline)
   }
 
-  mutating func discardExpiredNotices(now: Instant) {
-    notices = notices.filter { now < $0.value.expiresAt }
+  /// Discards the expired notices, except for those in which one of `senders` lists this node.
+  ///
+  /// `senders` are the peers that are in the middle of a frame. On a slow link, the first append
+  /// outlasts the notice that admits it, and the next notice waits behind that append.
+  mutating func discardExpiredNotices(now: Instant, receivingFrom senders: [NodeID]) {
+    notices = notices.filter { peer, entry in
+      now < entry.expiresAt
+        || entry.notice.receiverIncarnation == incarnation && senders.contains(peer)
+    }
   }
 
   /// Returns whether a message comes from the only cluster that lists this node's incarnation.
@@ -99,7 +106,13 @@ extension Server {
   /// Sends this node's periodic notices, and creates the cluster if that needs no request.
   mutating func advanceBootstrap() {
     guard bootstrap != nil else { return }
-    bootstrap?.discardExpiredNotices(now: context.now)
+    let senders: [NodeID] = connections.memberIDs.compactMap { id in
+      guard connections[id].flow.hasBufferedInput,
+        case .member(let member) = connections[id].admission.peer
+      else { return nil }
+      return member
+    }
+    bootstrap?.discardExpiredNotices(now: context.now, receivingFrom: senders)
     broadcastBootstrapNotice()
     advanceUnrequestedAttempt()
   }

@@ -146,11 +146,12 @@ extension Server {
 
   /// Counts the start of a member's frame as contact, because the rest may take a long time.
   mutating func didReceivePartialFrame(on id: ConnectionID) {
-    guard case .member(let member) = connections[id].admission.peer, !hasBootstrapState,
+    guard case .member(let member) = connections[id].admission.peer,
       let evidence = connections[id].admission.evidence,
       authenticationError(on: id, as: member, given: evidence) == nil
     else { return }
     connections[id].flow.didMakeProgress(now: now)
+    guard !hasBootstrapState else { return }
     metrics.nodeMetrics.recordContact(member, now: now)
     let isSlow = now > connections[id].flow.inputBufferedAt.advanced(by: .milliseconds(10))
     if isSlow { didObserveSlowTransfer(with: member) }
