@@ -131,4 +131,25 @@ import Testing
     #expect(cluster.replicas[leader].isDataPathIdle)
     #expect(cluster.replicas[leader].proposals.pending.isEmpty)
   }
+
+  @Test(arguments: [false, true])
+  mutating func answersExpiredAttemptWithoutLoggingIt(hasBacklog: Bool) throws {
+    if hasBacklog { _ = send(Attempt(identity: Self.oneShot(fingerprint: 8)), to: leader) }
+    cluster.run(for: .seconds(1))
+    let index = lastIndex
+    let time = cluster.replicas[leader].clusterTime(now: cluster.now).rawValue
+    for member in [leader, follower] {
+      let ticket = send(Attempt(identity: Self.oneShot(seconds: 0)), to: member)
+      #expect(cluster.replies[ticket] == .failure(Failure(.oneShotExpired, detail: time)))
+    }
+    #expect(lastIndex == index)
+  }
+
+  @Test mutating func expiredRetrySharesReplyOfPendingAttempt() throws {
+    let first = send(Attempt(identity: Self.oneShot()), to: follower)
+    _ = cluster.replicas[leader].clusterTime(now: cluster.now)
+    let second = send(Attempt(identity: Self.oneShot(seconds: 0)), to: follower)
+    resumeReplication()
+    #expect(cluster.replies[first] != nil && cluster.replies[second] == cluster.replies[first])
+  }
 }

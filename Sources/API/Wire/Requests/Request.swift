@@ -193,6 +193,13 @@ extension Request: WireCodable {
     return request.count > end + fingerprintByteCount ? end + fingerprintByteCount : nil
   }
 
+  /// Returns the cluster time at which a request expires, or `nil` unless it has a one-shot ID.
+  package static func expiry(of request: borrowing Span<UInt8>) -> UInt64? {
+    guard identityByteCount(in: request) ?? 0 >= oneShotIdentityByteCount else { return nil }
+    var input = request.extracting(droppingFirst: oneShotIdentityByteCount - 8)
+    return try? input.read(UInt64.self)
+  }
+
   /// Returns the offset of the command, or `nil` if the request is truncated.
   ///
   /// The command follows the request ID and the optional credential.

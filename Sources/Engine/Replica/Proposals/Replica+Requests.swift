@@ -292,6 +292,11 @@ extension Replica {
     of user: UInt64
   ) -> Failure? {
     if isHalted { return Failure(.halted) }
+    // Behind a backlog, a follower's cluster time is so old that its requests arrive expired. They
+    // would fail in the same way when applied, after adding to the backlog.
+    if let expiry = RequestLayout.expiry(of: request), expiry < state.estimatedTime.rawValue {
+      return Failure(.oneShotExpired, detail: state.estimatedTime.rawValue)
+    }
     if let failure = featureLevelError(for: header, request) { return failure }
     if let failure = memoryError(for: header, request) { return failure }
     if let failure = diskSpaceError(for: header, request) { return failure }

@@ -27,6 +27,8 @@ package struct LoadPlan: Equatable, Sendable {
   static let writeInterval = 200 * SimulationPlan.millisecond
   /// The time that a call may take, including its retries, in nanoseconds.
   static let callTimeout = 30 * SimulationPlan.second
+  /// The duration of a burst whose backlog outlasts the calls and their attempts, in nanoseconds.
+  static let longBurstDuration = 45 * SimulationPlan.second
   /// The number of keys that receive the large values.
   static let keyCount: UInt64 = 8
   /// The bytes per second of heartbeats, reads, and renewals on the link to one follower.
@@ -58,6 +60,7 @@ package struct LoadPlan: Equatable, Sendable {
     bandwidth = random.draw(from: 100_000...200_000)
     percentage = random.draw(from: 20...50)
     nativePercentage = random.choose(from: [0, 20, 80])
+    if trigger == .burst, random.chance(1, in: 4) { self.duration = Self.longBurstDuration }
   }
 
   private var loadRate: UInt64 { bandwidth * percentage / 100 }
