@@ -355,7 +355,8 @@ extension ClientMachine {
   /// Fails a call if nodes have been rejecting it for the quorum timeout.
   ///
   /// If a mutation has an attempt in flight, failing now would make its outcome unknown. It first
-  /// waits for that reply, for as long as a connection may be silent.
+  /// waits for that reply, for as long as a connection may be silent. If its node has a leader
+  /// by then, the attempt is merely slow, like a membership change, and keeps its full deadline.
   private mutating func failIfWithoutQuorum(
     _ id: CallID,
     now: Instant,
@@ -365,8 +366,12 @@ extension ClientMachine {
       now >= since.advanced(by: settings.quorumTimeout)
     else { return }
     let latest = since.advanced(by: settings.quorumTimeout + settings.idleTimeout * 2)
-    if case .sent = call.location, call.isMutation, now < latest {
-      return deadlines.set(id, at: latest)
+    if case .sent(let index) = call.location, call.isMutation {
+      guard now >= latest else { return deadlines.set(id, at: latest) }
+      guard !endpoints[index].hasLeader else {
+        calls[id]?.noQuorumSince = nil
+        return
+      }
     }
     finish(id, .noQuorum, now: now, into: &effects)
   }

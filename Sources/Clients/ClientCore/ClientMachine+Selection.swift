@@ -20,6 +20,7 @@ extension ClientMachine {
     endpoints[index].lastProbeAt = now
     let lag = status.nanosecondsSinceContact
     let report = NodeSelector.Report(canServe: status.leader != .zero, lagNanoseconds: lag)
+    endpoints[index].hasLeader = report.canServe
     let isInUse = endpoints[index].listenerCount + endpoints[index].inFlightCounts.movable > 0
     let reason = selector.isStale(report) ? "node is cut off or too far behind the leader" : nil
     if exchange(&endpoints[index].interruption, with: reason) != reason, isInUse {

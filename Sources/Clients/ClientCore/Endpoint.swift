@@ -39,6 +39,8 @@ package struct Endpoint: Sendable {
   var listenerCount = 0
   /// The reason why the node's watches are stale, according to its latest report.
   var interruption: String?
+  /// Whether the node had a leader according to its latest report on this connection.
+  var hasLeader = false
   /// The buffered bytes of an incomplete frame.
   var partialFrame: [UInt8] = []
   var lastReceivedAt = Instant(nanoseconds: 0)
@@ -94,6 +96,7 @@ package struct Endpoint: Sendable {
     state = .idle
     link = nil
     extensionCount = 0
+    hasLeader = false
     partialFrame = []
     clearTimeouts()
   }

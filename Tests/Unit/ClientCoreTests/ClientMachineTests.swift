@@ -371,6 +371,21 @@ struct ClientMachineHarness {
     #expect(failure.reason == .noQuorum && !failure.mayHaveExecuted)
   }
 
+  /// A membership change or a large write can take long after a brief election.
+  @Test(arguments: [false, true]) func slowAttemptOutlastsQuorumTimeout(hasLeader: Bool) throws {
+    var harness = ClientMachineHarness(endpoints: 1)
+    let id = harness.call(.admin(.transferLeadership(NodeID(2))), within: .seconds(60))
+    let link = try harness.accept()
+    for _ in 0..<2 {
+      harness.deliverReply(id, .failure(Failure(.noQuorum)), on: link)
+      for _ in 0..<20 {
+        harness.advanceTime(.milliseconds(500))
+        harness.deliverStatus(canServe: hasLeader, on: link)
+      }
+    }
+    #expect(harness.failure(of: id)?.reason == (hasLeader ? nil : .noQuorum))
+  }
+
   // Invariants: E12.
   @Test func quorumTimeoutEndsCallWhoseAttemptGetsNoReply() throws {
     var harness = ClientMachineHarness(endpoints: 1)
