@@ -50,7 +50,10 @@ extension CommandLine {
     )
     Output.format = try Format(&arguments)
     guard let command else {
-      guard words.isEmpty else { throw CommandSuggestion.unknownCommand(words, in: rawArguments) }
+      guard words.isEmpty else {
+        try validateLeadingOptions(in: rawArguments)
+        throw CommandSuggestion.unknownCommand(words, in: rawArguments)
+      }
       if !arguments.flag("help") { try arguments.validate() }
       return arguments.flag("version") ? HelpCommands.version : HelpCommands.overview
     }
@@ -73,5 +76,14 @@ extension CommandLine {
         throw target.diagnostic(for: error)
       }
     }
+  }
+
+  /// Throws if an option before the first word is unknown, because that word may be its value.
+  private static func validateLeadingOptions(in rawArguments: [[UInt8]]) throws(UsageError) {
+    let hint = CommandSuggestion.helpHint(for: nil, in: rawArguments)
+    let prefixes = rawArguments.indices.lazy.map {
+      Arguments(bytes: Array(rawArguments[...$0]), options: CLICommand.globalOptions, hint: hint)
+    }
+    try prefixes.first(where: \.hasPositional)?.validate()
   }
 }
