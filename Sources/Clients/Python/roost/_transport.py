@@ -545,4 +545,6 @@ def _parse_token(text: str) -> str:
 
 def _uuid7(clock_offset: int) -> str:
     digits = os.urandom(9).hex()
-    return f"{time.time_ns() // 1_000_000 + clock_offset * 1000:012x}7{digits[:3]}8{digits[3:]}"
+    # An offset that corrected a clock far in the future outlives the correction of that clock.
+    milliseconds = max(0, time.time_ns() // 1_000_000 + clock_offset * 1000)
+    return f"{milliseconds:012x}7{digits[:3]}8{digits[3:]}"

@@ -86,7 +86,11 @@ def decode_entries(entries: Iterable[JSON]) -> dict[bytes, Entry]:
 
 
 def to_seconds(time: Duration) -> float:
-    return time.total_seconds() if isinstance(time, timedelta) else time
+    if isinstance(time, timedelta):
+        return time.total_seconds()
+    if not hasattr(time, "__float__"):
+        raise TypeError(f"expected seconds or a timedelta, got {type(time).__name__}")
+    return time
 
 
 def duration(time: Duration) -> str:

@@ -110,6 +110,27 @@ def test_rejected_retry_corrects_clock():
     assert client._transport._clock_offset > 0
 
 
+def test_key_stays_valid_when_correction_of_clock_is_obsolete():
+    """The host's clock was a century ahead when the client measured it, and has since been set."""
+    attempt = mock.Mock(return_value={"revision": 2})
+    client = scripted(attempt)
+    client._transport._clock_offset = -100 * 365 * 86_400
+    client.put("a", "1")
+    assert uuid.UUID(attempt.call_args.args[1].headers["Idempotency-Key"]).version == 7
+
+
+def test_rejects_duration_of_wrong_type():
+    client = scripted(mock.Mock())
+    for call in (
+        lambda: client.put("a", "1", ttl="5s"),
+        lambda: client.lock("a", wait="5s"),
+        lambda: client.lease("5s"),
+        lambda: roost.Client("a", timeout="5s"),
+    ):
+        with pytest.raises(TypeError, match="expected seconds or a timedelta, got str"):
+            call()
+
+
 def test_write_backs_off_and_fails_if_nodes_keep_rejecting_its_key():
     attempt = mock.Mock(side_effect=roost.Error("idempotencyKeyInFuture", ""))
     with raises_code("idempotencyKeyInFuture") as raised:
