@@ -6,7 +6,6 @@ extension Diagnosis {
   ///
   /// It includes the text for people, so that every view uses the same words.
   package var json: JSON {
-    let leader = cluster.leader
     let data = cluster.dataSource
     let responder = cluster[cluster.responder]
     return .members(
@@ -19,9 +18,9 @@ extension Diagnosis {
       ("clusterId", .string("\(responder?.cluster ?? .zero)")),
       ("clusterName", clusterName.map { .string($0) }),
       ("responder", .number(cluster.responder.rawValue)),
-      ("leader", leader.map { .number($0.node.rawValue) } ?? .null),
+      ("leader", cluster.leaderID.map { .number($0.rawValue) } ?? .null),
       ("term", .number(term)),
-      ("leaderAgeSeconds", leader.map { .seconds($0[.leaderNanoseconds]) }),
+      ("leaderAgeSeconds", cluster.leaderWitness.map { .seconds($0[.leaderNanoseconds]) }),
       ("revision", data.map { .number($0.revision.rawValue) }),
       ("keyCount", data.map { .number($0[.keys]) }),
       ("dataBytes", data.map { .number($0[.stateBytes]) }),

@@ -152,9 +152,10 @@ package struct Diagnosis: Sendable {
     let faulty = cluster.faultyVoters
     let spareCount = voterCount - faulty.count - quorum
     let lagging = nodes.filter { $0.fault == nil && $0.isVoter && $0.isFarBehind }
-    let hasLeader = cluster.leader != nil
-    isAvailable = hasLeader && spareCount >= 0
-    failureTolerance = isAvailable ? max(0, spareCount - lagging.count) : 0
+    let hasLeader = cluster.leaderID != nil
+    isAvailable = hasLeader && spareCount + backloggedVoterCount >= 0
+    // Only the leader knows how well its followers replicate.
+    failureTolerance = cluster.leader != nil ? max(0, spareCount - lagging.count) : 0
     checkDivergence()
     if !hasLeader {
       let time =
@@ -174,14 +175,16 @@ package struct Diagnosis: Sendable {
       switch spareCount {
       case ..<0 where faulty.allSatisfy { $0.fault == .diskFull }:
         "Writes are rejected until keys are deleted or disk space is freed."
+      case ..<0 where isAvailable: "Writes wait for a backlog to replicate."
       case ..<0: "Too few voters are available to commit writes."
       case 0: "If another node fails, writes stop."
       case _ where failureTolerance == 0: "If another node fails, writes may stall."
       default: "The cluster can lose \(HumanFormat.spelledOut(failureTolerance)) more."
       }
     for node in nodes.filter(\.isVoter) + nodes.filter({ !$0.isVoter }) {
-      let severity: Problem.Severity = spareCount < 0 && node.isVoter ? .critical : .warning
-      guard var problem = node.problem(severity, hasLeader: hasLeader) else { continue }
+      let isCritical = spareCount < 0 && !isAvailable && node.isVoter
+      guard var problem = node.problem(isCritical ? .critical : .warning, hasLeader: hasLeader)
+      else { continue }
       if hasLeader, cluster.pendingVoters.contains(node.id) {
         problem.advice? +=
           " A membership change is waiting for it; to cancel, run 'kvctl member remove \(node.id)'."
@@ -190,6 +193,27 @@ package struct Diagnosis: Sendable {
       let matters = node.isVoter || [.lostData, .replacedData, .otherCluster].contains(node.fault)
       add(problem.with(impact: hasLeader && matters ? impact : nil))
     }
+    checkLateStatuses()
+  }
+
+  /// The number of lagging voters that have every committed entry, and whose disks work.
+  ///
+  /// On a slow link, one large write makes all followers lag, but they still form a quorum.
+  private var backloggedVoterCount: Int {
+    guard let leader = cluster.leader else { return 0 }
+    return leader.members.count { member in
+      member.isVoter && cluster.fault(of: member) == .lagging && cluster[member.id]?.fault == nil
+        && member.matchIndex >= leader.committed && member.matchIndex < leader.lastIndex
+    }
+  }
+
+  private mutating func checkLateStatuses() {
+    let late = nodes.filter(\.isLate).map(\.id)
+    guard !late.isEmpty else { return }
+    let advice = "A slow or busy link can delay a status. Try again, or ask another node."
+    let problem = Problem(.partialView, .info, HumanFormat.lateStatuses(of: late), advice: advice)
+    let impact = "The cluster has a leader, but its fault tolerance is unknown."
+    add(problem.with(impact: cluster.leader == nil ? impact : nil))
   }
 
   private mutating func checkDivergence() {

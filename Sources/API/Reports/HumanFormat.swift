@@ -68,4 +68,11 @@ package enum HumanFormat {
     ]
     return numberNames.indices.contains(number) ? numberNames[number] : "\(number)"
   }
+
+  /// Returns a sentence that names the nodes whose statuses didn't arrive in time.
+  package static func lateStatuses(of nodes: [NodeID]) -> String {
+    let names = list(nodes.map { "\($0)" })
+    return nodes.count == 1
+      ? "The status of node \(names) is late." : "The statuses of nodes \(names) are late."
+  }
 }

@@ -5,7 +5,7 @@ package import RoostWire
 package enum MemberList {
   package static func json(_ cluster: ClusterStatus) -> JSON {
     .members(
-      ("leader", cluster.leader.map { .number($0.node.rawValue) } ?? .null),
+      ("leader", cluster.leaderID.map { .number($0.rawValue) } ?? .null),
       ("members", .array(cluster.members.map { json($0, cluster) }))
     )
   }
@@ -17,7 +17,7 @@ package enum MemberList {
       ("type", .string(member.isVoter ? "voter" : "learner")),
       ("targetType", .string(name(for: member.targetRole))),
       ("priority", .number(member.priority)),
-      ("reachable", .bool(cluster[member.id] != nil))
+      ("reachable", .bool(cluster[member.id] != nil || cluster.isLate(member)))
     )
   }
 

@@ -9,6 +9,9 @@ package struct NodeReport: Sendable {
   /// The node's own status, or `nil` if it didn't respond.
   package var status: NodeStatus?
   package var fault: MemberFault?
+  package var isLeader = false
+  /// Whether the node appears healthy, but its status didn't arrive in time.
+  package var isLate = false
   /// The reason why the node didn't respond to the caller, which may differ from what peers see.
   package var failure: String?
   /// The nanoseconds since the leader last heard from a node that didn't respond.
@@ -37,6 +40,7 @@ package struct NodeReport: Sendable {
 
   package var role: String {
     switch status?.role {
+    case _ where isLeader: "leader"
     case nil: fault == nil ? "unknown" : "unreachable"
     case _ where status?.members.isEmpty == true: "waiting"
     case .follower: "follower"
@@ -140,10 +144,12 @@ extension NodeReport {
     self.init(id: member.id, address: member.address, isVoter: member.isVoter)
     status = cluster[member.id]
     fault = cluster.fault(of: member)
+    isLeader = id == cluster.leaderID
+    isLate = cluster.isLate(member)
     guard let leader = cluster.leader,
       let progress = leader.members.first(where: { $0.id == member.id })
     else { return }
-    if status == nil, progress.nanosecondsSinceContact != .max {
+    if status == nil, !isLate, progress.nanosecondsSinceContact != .max {
       silence = progress.nanosecondsSinceContact
     }
     // A new leader doesn't know how much of the log a member has until the member responds.

@@ -258,9 +258,10 @@ struct Target {
     try? await Task.sleep(for: .milliseconds(600))
     while !Task.isCancelled {
       let status = await cluster.status(within: .milliseconds(300)).status
-      let reason =
-        status.map { Diagnosis($0).mainProblem?.message ?? "no response yet" }
-        ?? "cluster unreachable"
+      // A distant member's status takes longer than that, which doesn't explain the delay.
+      let problem = status.flatMap { Diagnosis($0).mainProblem }
+      let explanation = problem?.severity == .info ? nil : problem?.message
+      let reason = status == nil ? "cluster unreachable" : explanation ?? "no response yet"
       if Task.isCancelled { return }
       line.show("waiting for \((ContinuousClock.now - start).displayText): \(reason)")
       try? await Task.sleep(for: .milliseconds(400))

@@ -10,7 +10,7 @@ import RoostStore
 import RoostWire
 import Testing
 
-/// Servers with simulated disks, on a network that delivers everything in the next turn.
+/// Servers with simulated disks, on a network that by default delivers everything in the next turn.
 ///
 /// With TLS, each server has a member certificate for its own address.
 final class ServerNetwork {
@@ -21,6 +21,7 @@ final class ServerNetwork {
     var server: Server
     fileprivate let storage: Storage
     fileprivate var unread: [ConnectionID: [UInt8]] = [:]
+    fileprivate var inTransit: [(id: ConnectionID, bytes: [UInt8], arrival: Instant)] = []
     /// The remote end of each connection to another host.
     fileprivate var remotes: [ConnectionID: (address: String, id: ConnectionID)] = [:]
     /// The connections that end once their input has been read.
@@ -58,6 +59,8 @@ final class ServerNetwork {
   var hungDisks: Set<UInt64> = []
   /// The number of bytes that a host with a slow link reads from a peer in one turn.
   var slowLinks: [UInt64: Int] = [:]
+  /// The time that bytes take from one host to another.
+  var latency = Duration.zero
   var turnInterval = Duration.milliseconds(10)
   private let peers: [ServerSettings.Peer]
   private let usesTLS: Bool
@@ -245,6 +248,10 @@ final class ServerNetwork {
   private func host(at address: String) -> Host? { hosts.values.first { $0.address == address } }
 
   private func turn(_ host: Host) throws {
+    while let (id, bytes, arrival) = host.inTransit.first, arrival <= now {
+      host.unread[id, default: []] += bytes
+      host.inTransit.removeFirst()
+    }
     host.server.beginTurn(now: now)
     for id in host.hungUp where host.unread[id] == nil {
       host.server.didDisconnect(id, because: nil)
@@ -280,7 +287,7 @@ final class ServerNetwork {
         host.output[id, default: []] += sent
         return
       }
-      self.host(at: remote.address)?.unread[remote.id, default: []] += sent
+      self.host(at: remote.address)?.inTransit.append((remote.id, sent, now.advanced(by: latency)))
       self.host(at: remote.address)?.peerInput.append((remote.id, sent))
     case .close(let id): hangUp(id, of: host)
     case .inspect(let id):
@@ -320,6 +327,7 @@ final class ServerNetwork {
 
   private func hangUp(_ id: ConnectionID, of host: Host) {
     host.unread[id] = nil
+    host.inTransit.removeAll { $0.id == id }
     host.hungUp.removeAll { $0 == id }
     guard let remote = host.remotes.removeValue(forKey: id),
       let peer = self.host(at: remote.address)

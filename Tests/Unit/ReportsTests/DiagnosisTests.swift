@@ -321,6 +321,58 @@ import Testing
     )
   }
 
+  /// Changes to the statuses of a leader, node 2, and its followers, and the resulting headlines.
+  private static var slowLinks: [(change: (inout [NodeStatus]) -> Void, headline: String)] {
+    func follow(_ nodes: inout [NodeStatus], seeing alive: [Int]) {
+      nodes[0].leader = NodeID(2)
+      for index in alive { nodes[0].members[index].appearsAlive = true }
+    }
+    func lag(_ nodes: inout [NodeStatus], committed: UInt64) {
+      nodes[1].lastIndex = LogIndex(100_002)
+      nodes[1].committed = LogIndex(committed)
+      for index in [0, 2] { nodes[1].members[index].fault = .lagging }
+    }
+    let unknown = "The cluster has a leader, but its fault tolerance is unknown."
+    let lagging = "Node 1 is lagging. Node 3 is lagging."
+    return [
+      (
+        { nodes in
+          follow(&nodes, seeing: [1, 2])
+          nodes.removeLast(2)
+        }, "ok: The statuses of nodes 2 and 3 are late. \(unknown)"
+      ),
+      (
+        { nodes in
+          follow(&nodes, seeing: [1])
+          nodes[1].role = .candidate
+        }, "ok: The status of node 2 is late. \(unknown)"
+      ),
+      (
+        { nodes in
+          follow(&nodes, seeing: [1])
+          nodes[1].role = .follower
+        }, "critical: No leader. Writes resume once a leader is elected."
+      ),
+      (
+        { lag(&$0, committed: 100_000) },
+        "warning: \(lagging) Writes wait for a backlog to replicate."
+      ),
+      (
+        { lag(&$0, committed: 100_001) },
+        "critical: \(lagging) Too few voters are available to commit writes."
+      ),
+    ]
+  }
+
+  @Test func distinguishesSlowLinkFromOutage() {
+    for (change, headline) in Self.slowLinks {
+      let diagnosis = Self.diagnose(after: change)
+      #expect(Self.headline(diagnosis) == headline)
+      #expect(diagnosis.isAvailable == !headline.hasPrefix("critical"))
+      #expect(diagnosis.failureTolerance == 0)
+    }
+  }
+
   @Test func explainsHowToRecoverWhenAllDisksAreFull() {
     var nodes = Self.cluster([1, 2, 3]).nodes
     for index in nodes.indices { nodes[index][.fault] = UInt64(MemberFault.diskFull.rawValue) }

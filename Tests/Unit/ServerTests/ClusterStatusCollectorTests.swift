@@ -11,7 +11,7 @@ import Testing
   @Test mutating func concurrentClientsShareOneCachedResult() {
     let clients = [1, 2].map { ClientTicket(connection: $0, correlationID: 0) }
     #expect(collector.enqueue(clients[0]) == true)
-    collector.begin(awaiting: [member], now: .ms(0))
+    collector.begin(awaiting: [(member, .ms(150))])
     #expect(collector.enqueue(clients[1]) == false)
     var status = NodeStatus()
     status.node = member
@@ -26,13 +26,23 @@ import Testing
   }
 
   @Test mutating func doesNotWaitForMemberThatTimedOutLastTime() {
-    collector.begin(awaiting: [member], now: .ms(0))
+    collector.begin(awaiting: [(member, .ms(150))])
     collector.expire(now: .ms(149))
     #expect(!collector.isComplete)
     collector.expire(now: .ms(150))
     #expect(collector.isComplete)
     collector.finish(localStatus: NodeStatus(), now: .ms(150))
-    collector.begin(awaiting: [member], now: .ms(300))
+    collector.begin(awaiting: [(member, .ms(450))])
+    #expect(collector.isComplete)
+  }
+
+  @Test mutating func distantMemberDoesNotProlongWaitForNearOne() {
+    var status = NodeStatus()
+    status.node = NodeID(3)
+    collector.begin(awaiting: [(member, .ms(150)), (status.node, .ms(590))])
+    #expect(collector.nextDeadline == .ms(590))
+    collector.record(status, from: status.node)
+    collector.expire(now: .ms(220))
     #expect(collector.isComplete)
   }
 }

@@ -30,8 +30,8 @@ package struct ClusterStatus: Equatable, Sendable {
       .max { ($0[.membershipVersion], $0.term) < ($1[.membershipVersion], $1.term) }
   }
 
-  /// The leader of the highest term, or `nil` if there is none or it has lost contact with a
-  /// quorum.
+  /// The status of the highest term's leader, or `nil` if there is none, it has lost contact with a
+  /// quorum, or its status is late.
   package var leader: NodeStatus? {
     guard let highestTerm = nodes.max(by: { $0.term < $1.term })?.term else { return nil }
     return nodes.first {
@@ -40,22 +40,45 @@ package struct ClusterStatus: Equatable, Sendable {
     }
   }
 
+  /// The leader's status, or else the responder's if that node has just heard from the leader.
+  ///
+  /// The leader's own status can wait behind large writes. Among the followers, only the responder
+  /// counts, because the others reported before the leader's status was due.
+  package var leaderWitness: NodeStatus? {
+    if let leader { return leader }
+    guard let node = self[responder], nodes.allSatisfy({ $0.term <= node.term }),
+      node.members.contains(where: { $0.id == node.leader && $0.appearsAlive })
+    else { return nil }
+    guard let reported = self[node.leader] else { return node }
+    // The leader may have reported before it won the election.
+    return reported.term < node.term || reported.role == .candidate ? node : nil
+  }
+
+  /// The ID of the leader, even if its status is late, or `nil` if there is no leader.
+  package var leaderID: NodeID? { leader?.node ?? leaderWitness?.leader }
+
   /// The time without quorum contact after which a leader is no longer reported, in nanoseconds.
   private static let quorumContactTimeout: UInt64 = 1_000_000_000
-  /// The time without leader contact after which a member is considered unresponsive, in
-  /// nanoseconds.
+  /// The time for which a message to the leader shows that its sender is running, in nanoseconds.
   ///
   /// This spans several heartbeat intervals.
   private static let memberContactTimeout: UInt64 = 250_000_000
 
-  /// The members that neither reported a status nor recently contacted the leader.
+  /// The members that neither reported a status nor appear alive to the ``leaderWitness``.
   package var unresponsiveMembers: [MemberSummary] {
-    let activeMembers = (leader?.members ?? []).filter {
-      $0.nanosecondsSinceContact < Self.memberContactTimeout
-    }
-    return members.filter { member in
-      self[member.id] == nil && !activeMembers.contains { $0.id == member.id }
-    }
+    let liveMembers = (leaderWitness?.members ?? []).filter(\.appearsAlive).map(\.id)
+    return members.filter { !isConfirmed($0.id) && !liveMembers.contains($0.id) }
+  }
+
+  /// Returns whether a member has reported its status, leads, or has just contacted the leader.
+  package func isConfirmed(_ member: NodeID) -> Bool {
+    let silence = leader?.members.first { $0.id == member }?.nanosecondsSinceContact ?? .max
+    return self[member] != nil || member == leaderID || silence < Self.memberContactTimeout
+  }
+
+  /// Returns whether a member's current status is missing, although the member has no known fault.
+  package func isLate(_ member: MemberSummary) -> Bool {
+    member.id == leaderID ? leader == nil : self[member.id] == nil && fault(of: member) == nil
   }
 
   /// The nodes that report a state hash, which they don't while they are loading a snapshot.

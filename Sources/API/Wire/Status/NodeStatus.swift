@@ -186,6 +186,11 @@ package struct MemberSummary: Equatable, Sendable {
   ///
   /// Followers don't normally contact each other, so only the leader's value indicates liveness.
   package var nanosecondsSinceContact = UInt64.max
+  /// Whether the reporting node has no reason to think that the member is down.
+  ///
+  /// A leader and its followers must have heard from each other as recently as their link allows.
+  /// Between followers, only a refused connection is such a reason.
+  package var appearsAlive = false
   /// The member's fault as observed by the leader.
   ///
   /// A follower reports only ``MemberFault/otherCluster``.
@@ -249,6 +254,7 @@ package struct InitialPeer: Equatable, Sendable {
 /// 9. Each member's `LinkStatistics` (128). The section is omitted if all are zero.
 /// 10. The program's version (1+n) and the cluster's name (1+n).
 /// 11. The configured peers of a node without data: ID (8), is reachable (1), and address (1+n).
+/// 12. Whether each member appears alive (1). The section is omitted if none does.
 ///
 /// Decoders must skip unknown fields and sections, which later versions may add.
 package struct NodeStatus: Equatable, Sendable {
@@ -400,6 +406,10 @@ extension NodeStatus: WireCodable {
           let address = try section.readShortText("address")
           initialPeers.append(InitialPeer(id: id, isReachable: isReachable, address: address))
         }
+      case 12:
+        for index in members.indices {
+          members[index].appearsAlive = try section.readFlag("liveness")
+        }
       default: break
       }
     }
@@ -436,7 +446,8 @@ extension NodeStatus: WireCodable {
 
   private func encodeSections(into output: inout [UInt8]) {
     let hasLinks = members.contains { $0.link != LinkStatistics() }
-    output.append(9 + (alarms.isEmpty ? 0 : 1) + (hasLinks ? 1 : 0))
+    let hasLiveMembers = members.contains(where: \.appearsAlive)
+    output.append(9 + UInt8([!alarms.isEmpty, hasLinks, hasLiveMembers].count { $0 }))
     output.appendSection(1) { output in
       for (tag, value) in fields.sorted(by: { $0.key < $1.key }) {
         output.append(littleEndian: tag)
@@ -480,6 +491,7 @@ extension NodeStatus: WireCodable {
         output.append(shortText: peer.address)
       }
     }
+    if hasLiveMembers { output.appendSection(12) { $0 += members.map { $0.appearsAlive ? 1 : 0 } } }
   }
 }
 

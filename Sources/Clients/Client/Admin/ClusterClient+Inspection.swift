@@ -118,11 +118,13 @@ extension ClusterClient {
         failures.append(.init(address: address, failure: message, denial: nodeResult.denial))
         continue
       }
-      merger.add(node, from: address)
-      guard case .replied(let bytes) = clusterResult,
-        let cluster = try? ClusterStatus(decodingAll: bytes)
-      else { continue }
-      for peer in cluster.nodes where peer.node != node.node { merger.add(peer, from: nil) }
+      let relayed = clusterResult.clusterStatus?.nodes ?? []
+      // The node's later status shows whether it heard from the leader while it waited for others.
+      let later = relayed.first {
+        $0.node == node.node && $0.uptimeNanoseconds > node.uptimeNanoseconds
+      }
+      merger.add(later ?? node, from: address)
+      for peer in relayed where peer.node != node.node { merger.add(peer, from: nil) }
     }
     return ClusterStatusResult(status: merger.status, failures: failures, conflict: merger.conflict)
   }
@@ -194,6 +196,11 @@ extension CallResult {
   var nodeStatus: NodeStatus? {
     guard case .replied(let bytes) = self else { return nil }
     return try? NodeStatus(decodingAll: bytes)
+  }
+
+  fileprivate var clusterStatus: ClusterStatus? {
+    guard case .replied(let bytes) = self else { return nil }
+    return try? ClusterStatus(decodingAll: bytes)
   }
 
   /// The code with which a node refused to report its status to this caller, if it did.

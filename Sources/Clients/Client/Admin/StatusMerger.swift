@@ -32,8 +32,13 @@ struct StatusMerger {
       let rank = Self.rank(report, as: member)
       if rank > best[id]?.rank ?? -1 { best[id] = (report.node, rank) }
     }
-    let responder = reports.first { best[$0.node.node] != nil } ?? first
-    return ClusterStatus(responder: responder.node.node, nodes: best.values.map { $0.node })
+    let nodes = best.values.map { $0.node }
+    let candidates = reports.filter { best[$0.node.node] != nil }
+    // If the leader's status is late, any endpoint can show that there is a leader.
+    let witness = candidates.first {
+      $0.endpoint != nil && ClusterStatus(responder: $0.node.node, nodes: nodes).leaderID != nil
+    }
+    return ClusterStatus(responder: (witness ?? candidates.first ?? first).node.node, nodes: nodes)
   }
 
   /// A description of the separate clusters that the statuses come from, if there are several.

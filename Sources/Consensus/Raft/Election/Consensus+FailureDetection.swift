@@ -56,7 +56,7 @@ extension Consensus {
   /// The additional silence that is tolerated in the middle of a large transfer.
   ///
   /// A saturated link drops packets, and TCP then pauses for 200 ms or more.
-  private static let transferGracePeriod = Duration.milliseconds(600)
+  package static let transferGracePeriod = Duration.milliseconds(600)
 
   /// Sets the election timeout to ten round trips, between the configured timeout and 2 seconds.
   package mutating func didMeasure(roundTrip: Duration) {

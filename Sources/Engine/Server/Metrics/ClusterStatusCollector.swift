@@ -9,7 +9,7 @@ import RoostWire
 /// Concurrent requests share one round of queries, and the result is cached briefly. Members that
 /// timed out in the previous round are still queried but don't delay the result.
 struct ClusterStatusCollector: Sendable {
-  /// The maximum time to wait for a member's response.
+  /// The maximum time to wait for the response of a member that is on a fast link.
   static let timeout = Duration.milliseconds(150)
   /// The lifetime of a cached result.
   static let cacheTTL = Duration.milliseconds(100)
@@ -18,8 +18,7 @@ struct ClusterStatusCollector: Sendable {
   /// The number of clients at the front of the queue whose round has ended.
   private var readyCount = 0
   /// The members that haven't responded yet, or `nil` if no round is in progress.
-  private var pendingMembers: [NodeID]?
-  private var deadline = Instant.distantFuture
+  private var pendingMembers: [(id: NodeID, deadline: Instant)]?
   private var responses: [NodeStatus] = []
   /// The members that timed out and haven't responded since.
   private var unresponsiveMembers: [NodeID] = []
@@ -28,9 +27,16 @@ struct ClusterStatusCollector: Sendable {
   private var resultExpiresAt = Instant(nanoseconds: 0)
 
   /// Whether a round is in progress and all responsive members have replied.
-  var isComplete: Bool { pendingMembers?.allSatisfy { unresponsiveMembers.contains($0) } ?? false }
+  var isComplete: Bool { pendingMembers != nil && awaitedDeadline == nil }
 
-  var nextDeadline: Instant { readyCount > 0 || isComplete ? Instant(nanoseconds: 0) : deadline }
+  var nextDeadline: Instant {
+    readyCount > 0 || isComplete ? Instant(nanoseconds: 0) : awaitedDeadline ?? .distantFuture
+  }
+
+  /// The last deadline of the members that the round waits for, or `nil` if there are none.
+  private var awaitedDeadline: Instant? {
+    pendingMembers?.filter { !unresponsiveMembers.contains($0.id) }.map(\.deadline).max()
+  }
 
   var hasWaitingClients: Bool { !waitingClients.isEmpty }
 
@@ -46,28 +52,28 @@ struct ClusterStatusCollector: Sendable {
     return pendingMembers == nil
   }
 
-  mutating func begin(awaiting members: [NodeID], now: Instant) {
+  mutating func begin(awaiting members: [(id: NodeID, deadline: Instant)]) {
     responses = []
     pendingMembers = members
-    deadline = now.advanced(by: Self.timeout)
   }
 
   mutating func record(_ status: NodeStatus, from member: NodeID) {
     unresponsiveMembers.removeAll { $0 == member }
-    guard status.node == member, let index = pendingMembers?.firstIndex(of: member) else { return }
+    guard status.node == member, let index = pendingMembers?.firstIndex(where: { $0.id == member })
+    else { return }
     pendingMembers?.remove(at: index)
     responses.append(status)
   }
 
-  /// Stops waiting for the remaining members if the deadline has passed.
+  /// Stops waiting for the remaining members if their deadlines have passed.
   mutating func expire(now: Instant) {
-    if now >= deadline, let pendingMembers { unresponsiveMembers = pendingMembers }
+    guard let pendingMembers, now >= awaitedDeadline ?? .distantFuture else { return }
+    unresponsiveMembers = pendingMembers.map(\.id)
   }
 
   /// Ends the round, which makes all waiting clients ready.
   mutating func finish(localStatus: NodeStatus, now: Instant) {
     pendingMembers = nil
-    deadline = .distantFuture
     let id = localStatus.node
     let nodes = responses + [localStatus]
     results.full = ClusterStatus(responder: id, nodes: nodes).encoded()
@@ -88,13 +94,21 @@ extension Server {
   mutating func collectClusterStatus(for client: ClientTicket) {
     guard !statusCollector.hasFreshResult(now: now) else { return handleStatusQuery(from: client) }
     guard statusCollector.enqueue(client) else { return }
-    var queriedMembers: [NodeID] = []
+    var queriedMembers: [(id: NodeID, deadline: Instant)] = []
     for member in replica.consensus.membership.members where member.id != settings.id {
       guard let id = peers.connection(to: member.id, .bulk) else { continue }
       append(to: id) { $0.appendFrame(.memberStatus, correlationID: 0) { _ in } }
-      queriedMembers.append(member.id)
+      queriedMembers.append((member.id, now.advanced(by: statusTimeout(for: member.id))))
     }
-    statusCollector.begin(awaiting: queriedMembers, now: now)
+    statusCollector.begin(awaiting: queriedMembers)
+  }
+
+  /// Returns the time to wait for a member's status.
+  ///
+  /// It is also the silence after which the member no longer appears alive. A leader that has
+  /// failed before a round begins is therefore reported as missing when that round times out.
+  func statusTimeout(for member: NodeID) -> Duration {
+    ClusterStatusCollector.timeout + peers.delayAllowance(for: member, now: now)
   }
 
   /// Sends this node's status to the member that requested it.

@@ -71,7 +71,19 @@ extension Server {
     connections.report(into: &status)
     peers.report(into: &status)
     metrics.report(into: &status, now: now)
+    for (index, member) in status.members.enumerated() where member.id != settings.id {
+      status.members[index].appearsAlive = appearsAlive(member, in: status)
+    }
     return status
+  }
+
+  private func appearsAlive(_ member: MemberSummary, in status: NodeStatus) -> Bool {
+    guard expectedContacts.contains(member.id) else { return !peers.appearsDown(member.id) }
+    // A leader that has stepped down still answers probes, so count only its Raft messages.
+    let silence =
+      member.id == status.leader ? status.nanosecondsSinceContact : member.nanosecondsSinceContact
+    return peers.connection(to: member.id, .consensus) != nil
+      && silence < statusTimeout(for: member.id).wholeNanoseconds
   }
 
   // MARK: Recording metrics

@@ -284,6 +284,13 @@ struct PeerTransport: Sendable {
     return roundTrips.prefix((voters.count + 1) / 2 + 1).last ?? .zero
   }
 
+  /// Returns the time by which distance, a lost packet, or a slow transfer can delay a message.
+  func delayAllowance(for member: NodeID, now: Instant) -> Duration {
+    guard let index = linkIndex(to: member) else { return .zero }
+    let pause = now < links[index].congestedUntil ? Consensus.transferGracePeriod : .zero
+    return min(links[index].roundTrip * 2, .milliseconds(500)) + pause
+  }
+
   /// Marks a lane as active so that it is probed more often.
   mutating func didUse(_ member: NodeID, _ lane: Link.Lane) {
     if let index = linkIndex(to: member) { links[index][lane].hasSent = true }

@@ -29,18 +29,25 @@ enum DoctorCommand {
     }
   }
 
-  /// Times up to 20 sequential reads, and returns a problem if the median exceeds 50 ms.
+  /// Times up to 20 sequential reads, and returns a problem if they time out or take over 50 ms.
   private static func checkReadLatency(_ cluster: ClusterClient) async throws -> Problem? {
+    let advice = "Check the network and the nodes' load."
     var latencies: [Duration] = []
     while latencies.count < 20, latencies.reduce(.zero, +) < .seconds(2) {
       let start = ContinuousClock.now
-      _ = try await cluster.revision()
+      do { _ = try await cluster.revision() } catch let error as RoostError
+        where error.code == .timedOut
+      {
+        let message = "A read from this host timed out."
+        let cause = "Reads wait for the large writes ahead of them."
+        return Problem(.slowReads, .warning, message, advice: "\(cause) \(advice)")
+      }
       latencies.append(ContinuousClock.now - start)
     }
     let median = latencies.sorted()[latencies.count / 2]
     guard median > .milliseconds(50) else { return nil }
     let message = "Median read latency from this host is \(median.displayText)."
-    return Problem(.slowReads, .info, message, advice: "Check the network and the nodes' load.")
+    return Problem(.slowReads, .info, message, advice: advice)
   }
 
   private static func text(of diagnosis: Diagnosis) -> String {

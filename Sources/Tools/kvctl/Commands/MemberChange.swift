@@ -62,16 +62,40 @@ struct MemberChange {
   /// writes and takes effect whenever the missing voters return.
   func requireQuorum(without member: MemberSummary) async throws {
     guard member.isVoter else { return }
-    try await Task.sleep(for: Self.statusDelay)
-    let status = try await target.requireStatus(of: cluster)
-    let absences: [MemberFault] = [.unreachable, .lostData, .replacedData, .otherCluster]
-    let missing = status.faultyVoters.filter { absences.contains($0.fault) }.map(\.id)
+    while true {
+      try await Task.sleep(for: Self.statusDelay)
+      let status = try await target.requireStatus(of: cluster)
+      let absences: [MemberFault] = [.unreachable, .lostData, .replacedData, .otherCluster]
+      let missing = status.faultyVoters.filter { absences.contains($0.fault) }.map(\.id)
+      if let refusal = refusal(toLose: member, lacking: missing, status) { throw refusal }
+      // A voter whose status is late may have just failed. Wait if that would matter.
+      let late = members.filter(\.isVoter).map(\.id).filter {
+        !missing.contains($0) && !status.isConfirmed($0)
+      }
+      if refusal(toLose: member, lacking: missing + late, status) == nil { return }
+      guard timeout == .zero else { continue }
+      throw Diagnostic(
+        "timed out checking that the other voters are available; nothing was changed",
+        ExitCode.checkFailed,
+        code: Problem.Code.partialView.rawValue,
+        details: [HumanFormat.lateStatuses(of: late)],
+        hint: "pass the leader or all members in --endpoints"
+      )
+    }
+  }
+
+  /// Returns an error if the `missing` voters leave no quorum, either with or without `member`.
+  private func refusal(
+    toLose member: MemberSummary,
+    lacking missing: [NodeID],
+    _ status: ClusterStatus
+  ) -> (any Error)? {
     let voters = members.filter(\.isVoter).map(\.id)
-    guard 2 * missing.count < voters.count else { throw Self.noQuorum(status) }
+    guard 2 * missing.count < voters.count else { return Self.noQuorum(status) }
     let remaining = voters.filter { $0 != member.id }
     let lost = remaining.filter(missing.contains)
-    guard !lost.isEmpty, 2 * lost.count >= remaining.count else { return }
-    throw Diagnostic(
+    guard !lost.isEmpty, 2 * lost.count >= remaining.count else { return nil }
+    return Diagnostic(
       """
       without node \(member.id), only \(remaining.count - lost.count) of \(remaining.count) voters \
       would be available; nothing was changed
@@ -102,7 +126,7 @@ struct MemberChange {
       diagnostic.hint = target.hint("member list")
       return diagnostic
     }
-    if error.code == .timedOut, let current, current.leader == nil {
+    if error.code == .timedOut, let current, current.leaderID == nil {
       return target.diagnostic(for: Self.noQuorum(current))
     }
     var diagnostic = target.diagnostic(for: error)

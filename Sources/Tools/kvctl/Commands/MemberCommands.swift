@@ -164,14 +164,12 @@ enum MemberCommands {
     let id = arguments.hasPositional ? MemberID(try change.nextMember(&arguments).id.rawValue) : nil
     return try await target.run { cluster in
       try await cluster.admin.transferLeadership(to: id)
-      let leader = await cluster.status().status?.leader
+      guard let status = await cluster.status().status, let leader = status.leaderID,
+        let term = status.leaderWitness?.term
+      else { return Report(.members(("leader", .null)), "Transferred leadership.") }
       return Report(
-        .members(
-          ("leader", leader.map { .number($0.node.rawValue) } ?? .null),
-          ("term", leader.map { .number($0.term.rawValue) })
-        ),
-        leader.map { "Node \($0.node) is the leader in term \($0.term)." }
-          ?? "Transferred leadership."
+        .members(("leader", .number(leader.rawValue)), ("term", .number(term.rawValue))),
+        "Node \(leader) is the leader in term \(term)."
       )
     }
   }

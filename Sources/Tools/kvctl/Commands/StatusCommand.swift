@@ -44,13 +44,14 @@ enum StatusCommand {
 
   private static func headline(_ diagnosis: Diagnosis) -> [String] {
     let color = diagnosis.mainProblem?.severity.color ?? .green
-    let leadership = diagnosis.cluster.leader.map { leader in
-      let time = LocalTime.text(nanosecondsAgo: leader[.leaderNanoseconds])
-      return "Node \(leader.node) has been leader since \(time), term \(leader.term). "
+    var leadership = ""
+    if let leader = diagnosis.cluster.leaderID, let witness = diagnosis.cluster.leaderWitness {
+      let time = LocalTime.text(nanosecondsAgo: witness[.leaderNanoseconds])
+      leadership = "Node \(leader) has been leader since \(time), term \(witness.term). "
     }
     return [
       "\(Style.standardOutput(color, diagnosis.summary)) \(diagnosis.impact)",
-      (leadership ?? "") + RequestRates(diagnosis.cluster).text, "",
+      leadership + RequestRates(diagnosis.cluster).text, "",
     ]
   }
 
@@ -68,7 +69,8 @@ enum StatusCommand {
         ]
         if format == .tsv { row.append(.text(node.fault?.summary ?? "")) }
       } else {
-        let reason = node.failure ?? (node.fault == nil ? "not among the endpoints" : "no response")
+        let absence = node.fault == nil ? "not among the endpoints" : "no response"
+        let reason = node.failure ?? (node.isLate ? "status is late" : absence)
         let duration = node.silence.map { " for \(HumanFormat.time($0))" } ?? ""
         row +=
           format == .table

@@ -108,12 +108,11 @@ struct ClusterRenderer {
 
   private var summary: StyledLine {
     let rates = RequestRates(diagnosis.cluster).text
-    guard let leader = diagnosis.cluster.leader else {
-      return StyledLine("Term \(diagnosis.term). \(rates)")
-    }
-    var line = StyledLine("Leader: node \(leader.node)", .bold)
-    let time = formatTime(leader[.leaderNanoseconds] + staleness)
-    line.add(" since \(time), term \(leader.term). \(rates)")
+    guard let leader = diagnosis.cluster.leaderID, let witness = diagnosis.cluster.leaderWitness
+    else { return StyledLine("Term \(diagnosis.term). \(rates)") }
+    var line = StyledLine("Leader: node \(leader)", .bold)
+    let time = formatTime(witness[.leaderNanoseconds] + staleness)
+    line.add(" since \(time), term \(witness.term). \(rates)")
     return line
   }
 
@@ -206,6 +205,7 @@ struct ClusterRenderer {
       let count = HumanFormat.count(samples.map(\.entryCount).reduce(0, +))
       return (HumanFormat.count(last.lastIndex.rawValue), "wrote \(count)")
     }
+    if node.isLate { return ("-", "status is late") }
     guard let status = node.status else {
       return ("-", node.silence.map { "down for \(HumanFormat.time($0))" } ?? "")
     }

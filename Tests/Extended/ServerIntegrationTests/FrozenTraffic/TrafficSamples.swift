@@ -52,6 +52,9 @@ struct TrafficSamples {
     addForwarding()
     addCreation()
     add(.memberStatusReply, "status", status)
+    var liveStatus = status
+    liveStatus.members[0].appearsAlive = true
+    add(.memberStatusReply, "statusWithLiveMember", liveStatus)
     for kind in [FrameKind.probe, .probeReply, .memberStatus] {
       add("\(kind).empty", bytes: .frame(kind, 0))
     }

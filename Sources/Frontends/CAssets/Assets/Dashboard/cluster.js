@@ -6,8 +6,8 @@ import {
   formatCompact, formatCount, formatDuration, formatSize, formatTime, plural,
 } from './format.js'
 import {
-  STEP_MS, WINDOW_MS, appendedByLeader, cluster, clusterEvents, follow, isStale, receivedAt, ticks,
-  wasUnreachable,
+  STEP_MS, WINDOW_MS, appendedByLeader, cluster, clusterEvents, follow, isLate, isStale, receivedAt,
+  ticks, wasUnreachable,
 } from './live.js'
 
 const MAX_EVENTS_SHOWN = 12
@@ -120,6 +120,7 @@ function describeProgress(node) {
     return seconds == null ? 'no response' : `no response for ${formatDuration(seconds)}`
   }
   if (node.fault) return 'unavailable'
+  if (isLate(node)) return 'status is late'
   if (node.lagEntries > 9) return `${formatCount(node.lagEntries)} entries behind`
   return `fsync ${formatDuration(node.fsyncP50Seconds)}`
 }

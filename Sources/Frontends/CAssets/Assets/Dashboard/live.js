@@ -14,7 +14,7 @@ export let receivedAt = 0
 /**
  * One sample per report, oldest first:
  * `{at, term, nodes: {ID: {last, appended, isLeader}}, writes, reads, errors, median, p99}`.
- * A tick from before the stream opened also has `sampled`, the nodes whose samples go back to it.
+ * `sampled` lists the nodes that would have a sample if they were running.
  */
 export const ticks = []
 
@@ -31,9 +31,11 @@ let clockOffset = Infinity
 let stream = null
 
 export const isStale = () => Date.now() - receivedAt > 2000
+/** Returns whether a node appears healthy, but its status didn't arrive in time. */
+export const isLate = node => node.lastIndex == null && !node.fault
 export const lastSeen = id => ticks.findLast(tick => tick.nodes[id])?.nodes[id]
 /** Returns whether a node was down. A restart loses its samples, so earlier ticks can't tell. */
-export const wasUnreachable = (tick, id) => !tick.nodes[id] && (tick.sampled?.includes(id) ?? true)
+export const wasUnreachable = (tick, id) => !tick.nodes[id] && tick.sampled.includes(id)
 export const termOf = index => terms.findLast(term => term.after < index)?.term ?? 0
 
 /** Returns the number of entries that the leader appended during a tick. */
@@ -125,8 +127,9 @@ function handleReport(report) {
   for (const {id, lastIndex: last} of report.nodes) {
     if (last != null) nodes[id] = {last, isLeader: id === report.leader}
   }
+  const sampled = report.nodes.filter(node => !isLate(node)).map(node => node.id)
   recordTick({
-    at, term, nodes, writes: rates.writesPerSecond, reads: rates.readsPerSecond,
+    at, term, nodes, sampled, writes: rates.writesPerSecond, reads: rates.readsPerSecond,
     errors: rates.errorsPerSecond, median: rates.writeP50Seconds, p99: rates.writeP99Seconds,
   })
   recordEvents(report.history, at)

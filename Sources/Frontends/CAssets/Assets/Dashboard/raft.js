@@ -184,13 +184,15 @@ function explain() {
         + 'only for a candidate whose log is at least as up to date as its own.'],
     ]
   }
-  const votes = voters.filter(node => node.votedFor === leader.id && node.term === leader.term)
+  const {term} = cluster
+  const votes = voters.filter(node =>
+    node === leader || node.votedFor === leader.id && node.term === term)
   return [
-    [`Node ${leader.id} is the leader`, ` in term ${leader.term}: ${votes.length} of `
+    [`Node ${leader.id} is the leader`, ` in term ${term}: ${votes.length} of `
       + `${voters.length} voted for it, and it needed ${quorum}.`],
     ['Every write', ' is appended to the leader’s log and replicated to the followers. Once '
       + `${quorum} of ${voters.length} nodes have it on disk, it is committed and acknowledged.`],
-    ['If the leader fails,', ` another node will start an election in term ${leader.term + 1}.`],
+    ['If the leader fails,', ` another node will start an election in term ${term + 1}.`],
   ]
 }
 
