@@ -78,6 +78,8 @@ enum InitCommand {
 /// The client's side of creating a cluster, which repeats an `InitRequest` until it exists.
 private struct ClusterCreation {
   private static let pollInterval = Duration.milliseconds(50)
+  /// The size of a part that takes about half a second on a link of 1 Mbit/s.
+  private static let minPartSize = 64 << 10
 
   private let cluster: ClusterClient
   private let backupPath: String?
@@ -85,6 +87,7 @@ private struct ClusterCreation {
   private var request: InitRequest
   /// The time at which to give up if there is no progress.
   private var deadline: ContinuousClock.Instant
+  private var partSize = minPartSize
   private var lastNote = ""
   private(set) var warnings: [String] = []
   /// The address of each endpoint.
@@ -153,7 +156,9 @@ private struct ClusterCreation {
     defer { progress.clear() }
     var isCreating = false
     while true {
+      let start = ContinuousClock.now
       guard let reply = try await send(to: endpoint, isCreating: isCreating) else { return }
+      if !request.part.isEmpty { adaptPartSize(to: .now - start) }
       request.part = []
       if reply.stage == .exists, reply.identity == identity, identity != .zero { return }
       if reply.stage == .exists || reply.stage == .refused { throw refusal(reply.text) }
@@ -193,9 +198,15 @@ private struct ClusterCreation {
     }
   }
 
+  /// Makes the parts as large as the slowest link on their way can deliver well within the timeout.
+  private mutating func adaptPartSize(to duration: Duration) {
+    let size = duration < .milliseconds(750) ? partSize * 2 : partSize / 2
+    partSize = min(max(size, Self.minPartSize), InitRequest.maxPartSize)
+  }
+
   private mutating func readPart(of path: String, at offset: UInt64) throws {
     let remaining = request.backupByteCount - min(offset, request.backupByteCount)
-    let byteCount = min(Int(remaining), InitRequest.maxPartSize)
+    let byteCount = min(Int(remaining), partSize)
     request.offset = offset
     request.part = try Self.open(path).read(at: Int(clamping: offset), byteCount: byteCount)
     guard request.part.count == byteCount, byteCount > 0 else {
@@ -206,6 +217,8 @@ private struct ClusterCreation {
   /// Waits until every member has the initial state, for as long as any is still receiving it.
   private mutating func waitUntilServing() async throws {
     deadline = .now + timeout
+    // The members' statuses may never all arrive at once.
+    var loaded: Set<NodeID> = []
     while true {
       let response = await cluster.status()
       guard let status = response.status else {
@@ -219,17 +232,13 @@ private struct ClusterCreation {
         continue
       }
       // A node reports no state hash while it loads the state.
-      let pending = status.members.filter { member in
-        status[member.id].map { $0.applied == .zero || $0[.stateHash] == 0 } ?? true
-      }
-      guard status.leader == nil || !pending.isEmpty else { return }
-      let isLoading = status.leader != nil || status.nodes.contains { $0.committed > $0.applied }
-      let faults = pending.compactMap { member in
-        status[member.id] == nil ? .unreachable : status.fault(of: member)
-      }
-      if isLoading, !pending.isEmpty, faults.allSatisfy({ $0 == .lagging }) {
+      loaded.formUnion(status.nodesWithStateHash.filter { $0.applied > .zero }.map(\.node))
+      let pending = status.members.filter { !loaded.contains($0.id) }
+      guard status.leaderID == nil || !pending.isEmpty else { return }
+      let receivers = Self.receivers(among: pending, in: status)
+      if !receivers.isEmpty {
         deadline = .now + timeout
-        if backupPath != nil { note("waiting for \(Self.describe(pending)) to load the data") }
+        if backupPath != nil { note("waiting for \(Self.describe(receivers)) to load the data") }
       }
       try await pause(because: Diagnosis(status).summary, outcome: Self.createdOutcome)
     }
@@ -237,8 +246,26 @@ private struct ClusterCreation {
 
   private static let createdOutcome = "the cluster was created; run kvctl doctor"
 
-  private static func describe(_ members: [MemberSummary]) -> String {
-    (members.count == 1 ? "node " : "nodes ") + HumanFormat.list(members.map { "\($0.id)" })
+  /// Returns the nodes that are receiving or loading the state, or none if any has another problem.
+  private static func receivers(
+    among pending: [MemberSummary],
+    in status: ClusterStatus
+  ) -> [NodeID] {
+    // A node learns the membership only from the state, and can't ask the others until then.
+    guard !status.members.isEmpty else {
+      return status.nodes.filter { $0.leader != .zero && $0.fault == nil }.map(\.node)
+    }
+    let isLoading = status.leaderID != nil || status.nodes.contains { $0.committed > $0.applied }
+    let isHealthy = pending.allSatisfy { member in
+      if let fault = status.fault(of: member) { return fault == .lagging }
+      // If the leader sees a member as current, its status isn't waiting behind the state.
+      return status[member.id] != nil || status.leader == nil
+    }
+    return isLoading && isHealthy ? pending.map(\.id) : []
+  }
+
+  private static func describe(_ nodes: [NodeID]) -> String {
+    (nodes.count == 1 ? "node " : "nodes ") + HumanFormat.list(nodes.map { "\($0)" })
   }
 
   private func refusal(_ reason: String, _ exitCode: Int32 = ExitCode.checkFailed) -> Diagnostic {
