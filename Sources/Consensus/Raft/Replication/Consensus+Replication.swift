@@ -165,6 +165,8 @@ extension Consensus {
     case .probe: guard rejection.previous == progress.next.previous else { return }
     case .replicate:
       // A follower rejects every append after a gap. Those from before the last resend are stale.
+      // The rejection of the first append in flight is ignored too, because nothing in flight
+      // precedes it. `Progress.hasLostEntries` detects that loss at the next heartbeat.
       guard progress.inFlight.contains(where: { $0.last == rejection.previous }) else { return }
     case .snapshot: return
     }
