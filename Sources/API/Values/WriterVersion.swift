@@ -4,8 +4,8 @@ public enum WriterVersion {
 
   /// The writer's ``StateMachine/version``, or `nil` if no command or part is being decoded.
   ///
-  /// Read this in ``Storable/init(decoding:)``. A `Codable` type can use `decoder.writerVersion`.
-  /// During a rolling upgrade, the writer may be newer than the reader.
+  /// Read this in ``StorableOrNil/init(decoding:)``. A `Codable` type can use
+  /// `decoder.writerVersion`. During a rolling upgrade, the writer may be newer than the reader.
   public static var current: Int? { value }
 
   /// Calls a closure that decodes data written by the given version, for example in a test.
