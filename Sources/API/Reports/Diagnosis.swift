@@ -196,7 +196,7 @@ package struct Diagnosis: Sendable {
     checkLateStatuses()
   }
 
-  /// The number of lagging voters that have every committed entry, and whose disks work.
+  /// The number of lagging voters that have every committed entry, and haven't reported a fault.
   ///
   /// On a slow link, one large write makes all followers lag, but they still form a quorum.
   private var backloggedVoterCount: Int {

@@ -258,7 +258,7 @@ struct Target {
     try? await Task.sleep(for: .milliseconds(600))
     while !Task.isCancelled {
       let status = await cluster.status(within: .milliseconds(300)).status
-      // A distant member's status takes longer than that, which doesn't explain the delay.
+      // A distant member's status takes over 300 ms, so a late one doesn't explain the delay.
       let problem = status.flatMap { Diagnosis($0).mainProblem }
       let explanation = problem?.severity == .info ? nil : problem?.message
       let reason = status == nil ? "cluster unreachable" : explanation ?? "no response yet"

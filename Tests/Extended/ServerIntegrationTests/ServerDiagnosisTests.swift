@@ -59,6 +59,19 @@ import Testing
     }
   }
 
+  /// A member that node 3 has long failed to reach is down, unless the leader would need it.
+  @Test(arguments: [[2], [2, 4, 5]] as [[UInt64]])
+  func blamesSilentFollowersOnlyIfLateLeaderCanSpareThem(silent: [UInt64]) throws {
+    let network = try ServerNetwork(count: 5)
+    try network.createCluster()
+    network.cutLinks = Set(silent.map { [3, $0] })
+    try network.run(for: .seconds(12))
+    try delayStatusOfLeader(in: network)
+    let diagnosis = try diagnose(through: 3, in: network)
+    #expect(diagnosis.isAvailable && diagnosis.cluster.leader == nil)
+    #expect(diagnosis.cluster.faultyVoters.map(\.id.rawValue) == (silent == [2] ? [2] : []))
+  }
+
   @Test(arguments: [[1], [2, 4, 5]] as [[UInt64]], [false, true])
   func reportsLossOfLeaderOrMajorityPromptly(victims: [UInt64], freezes: Bool) throws {
     let network = try ServerNetwork(count: 5)

@@ -59,6 +59,8 @@ final class ServerNetwork {
   var hungDisks: Set<UInt64> = []
   /// The number of bytes that a host with a slow link reads from a peer in one turn.
   var slowLinks: [UInt64: Int] = [:]
+  /// The pairs of nodes whose connections open, but deliver nothing.
+  var cutLinks: Set<Set<UInt64>> = []
   /// The time that bytes take from one host to another.
   var latency = Duration.zero
   var turnInterval = Duration.milliseconds(10)
@@ -287,8 +289,11 @@ final class ServerNetwork {
         host.output[id, default: []] += sent
         return
       }
-      self.host(at: remote.address)?.inTransit.append((remote.id, sent, now.advanced(by: latency)))
-      self.host(at: remote.address)?.peerInput.append((remote.id, sent))
+      guard let peer = self.host(at: remote.address),
+        !cutLinks.contains(Set([host, peer].map(\.server.settings.id.rawValue)))
+      else { return }
+      peer.inTransit.append((remote.id, sent, now.advanced(by: latency)))
+      peer.peerInput.append((remote.id, sent))
     case .close(let id): hangUp(id, of: host)
     case .inspect(let id):
       host.server.didInspect(id, unacknowledgedByteCount: 0, bufferByteCount: 0)

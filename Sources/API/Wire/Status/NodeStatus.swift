@@ -189,7 +189,7 @@ package struct MemberSummary: Equatable, Sendable {
   /// Whether the reporting node has no reason to think that the member is down.
   ///
   /// A leader and its followers must have heard from each other as recently as their link allows.
-  /// Between followers, only a refused connection is such a reason.
+  /// Followers judge each other only by their attempts to connect.
   package var appearsAlive = false
   /// The member's fault as observed by the leader.
   ///

@@ -105,8 +105,8 @@ extension Server {
 
   /// Returns the time to wait for a member's status.
   ///
-  /// It is also the silence after which the member no longer appears alive. A leader that has
-  /// failed before a round begins is therefore reported as missing when that round times out.
+  /// It is also the silence after which the member no longer appears alive, so that a leader that
+  /// was silent throughout the wait is reported as missing rather than late.
   func statusTimeout(for member: NodeID) -> Duration {
     ClusterStatusCollector.timeout + peers.delayAllowance(for: member, now: now)
   }

@@ -78,7 +78,12 @@ extension Server {
   }
 
   private func appearsAlive(_ member: MemberSummary, in status: NodeStatus) -> Bool {
-    guard expectedContacts.contains(member.id) else { return !peers.appearsDown(member.id) }
+    guard expectedContacts.contains(member.id) else {
+      // A leader needs a quorum. If this node can't reach one, its own links are the likely cause.
+      let isReachable = { peers.lastFailureReason(of: $0) == nil }
+      let isCutOff = !replica.consensus.membership.hasQuorum(where: isReachable)
+      return !peers.appearsDown(member.id) && (isReachable(member.id) || isCutOff)
+    }
     // A leader that has stepped down still answers probes, so count only its Raft messages.
     let silence =
       member.id == status.leader ? status.nanosecondsSinceContact : member.nanosecondsSinceContact
