@@ -78,6 +78,8 @@ enum InitCommand {
 /// The client's side of creating a cluster, which repeats an `InitRequest` until it exists.
 private struct ClusterCreation {
   private static let pollInterval = Duration.milliseconds(50)
+  /// The time for which an empty endpoint may get no data, for example while the founder loads it.
+  private static let transferTimeout = Duration.seconds(60)
   /// The size of a part that takes about half a second on a link of 1 Mbit/s.
   private static let minPartSize = 64 << 10
 
@@ -189,6 +191,12 @@ private struct ClusterCreation {
         guard !isCreating else { return nil }
         throw error
       } catch let error as RoostError {
+        if request.part.count > Self.minPartSize {
+          // The link may have slowed down.
+          partSize = Self.minPartSize
+          request.part.removeLast(request.part.count - partSize)
+          deadline = .now + timeout
+        }
         // Among other causes, restored users can't be checked until the cluster has a leader.
         let address = addresses[endpoint]
         let outcome =
@@ -219,6 +227,7 @@ private struct ClusterCreation {
     deadline = .now + timeout
     // The members' statuses may never all arrive at once.
     var loaded: Set<NodeID> = []
+    var received: (byteCount: UInt64, at: ContinuousClock.Instant) = (0, .now)
     while true {
       let response = await cluster.status()
       guard let status = response.status else {
@@ -235,10 +244,12 @@ private struct ClusterCreation {
       loaded.formUnion(status.nodesWithStateHash.filter { $0.applied > .zero }.map(\.node))
       let pending = status.members.filter { !loaded.contains($0.id) }
       guard status.leaderID == nil || !pending.isEmpty else { return }
-      let receivers = Self.receivers(among: pending, in: status)
-      if !receivers.isEmpty {
+      let byteCount = status.nodes.reduce(0) { $0 &+ $1[.snapshotBytes] }
+      if byteCount != received.byteCount { received = (byteCount, .now) }
+      let isStalled = status.members.isEmpty && .now > received.at + Self.transferTimeout
+      if !isStalled, Self.isTransferring(to: pending, in: status) {
         deadline = .now + timeout
-        if backupPath != nil { note("waiting for \(Self.describe(receivers)) to load the data") }
+        noteProgress(of: pending, in: status)
       }
       try await pause(because: Diagnosis(status).summary, outcome: Self.createdOutcome)
     }
@@ -246,14 +257,14 @@ private struct ClusterCreation {
 
   private static let createdOutcome = "the cluster was created; run kvctl doctor"
 
-  /// Returns the nodes that are receiving or loading the state, or none if any has another problem.
-  private static func receivers(
-    among pending: [MemberSummary],
-    in status: ClusterStatus
-  ) -> [NodeID] {
+  /// Returns whether the members that lack the state can be expected to get it.
+  private static func isTransferring(to pending: [MemberSummary], in status: ClusterStatus) -> Bool
+  {
     // A node learns the membership only from the state, and can't ask the others until then.
     guard !status.members.isEmpty else {
-      return status.nodes.filter { $0.leader != .zero && $0.fault == nil }.map(\.node)
+      return status.nodes.allSatisfy { node in
+        node.fault == nil && node.initialPeers.contains { $0.id != node.node && $0.isReachable }
+      }
     }
     let isLoading = status.leaderID != nil || status.nodes.contains { $0.committed > $0.applied }
     let isHealthy = pending.allSatisfy { member in
@@ -261,11 +272,16 @@ private struct ClusterCreation {
       // If the leader sees a member as current, its status isn't waiting behind the state.
       return status[member.id] != nil || status.leader == nil
     }
-    return isLoading && isHealthy ? pending.map(\.id) : []
+    return isLoading && isHealthy && !pending.isEmpty
   }
 
-  private static func describe(_ nodes: [NodeID]) -> String {
-    (nodes.count == 1 ? "node " : "nodes ") + HumanFormat.list(nodes.map { "\($0)" })
+  private mutating func noteProgress(of pending: [MemberSummary], in status: ClusterStatus) {
+    let ids =
+      status.members.isEmpty
+      ? status.nodes.map(\.node) : pending.filter { !status.isLate($0) }.map(\.id)
+    guard backupPath != nil, !ids.isEmpty else { return }
+    let names = HumanFormat.list(ids.map { "\($0)" })
+    note("waiting for \(ids.count == 1 ? "node" : "nodes") \(names) to load the data")
   }
 
   private func refusal(_ reason: String, _ exitCode: Int32 = ExitCode.checkFailed) -> Diagnostic {

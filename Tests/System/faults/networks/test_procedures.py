@@ -17,7 +17,7 @@ from support.node_processes import wait_until
 from support.programs import run
 from support.virtual_network import DistantCluster
 
-from .test_links import FLAGS, NETWORKS
+from .test_links import FLAGS, NETWORKS, Network, put
 
 pytestmark = [
     pytest.mark.nightly,
@@ -280,3 +280,25 @@ def test_membership_change_is_checked_while_leaders_status_is_late(cleanup):
         removal = "member", "remove", leader + 1, "--yes"
         assert "is late" in nodes.operate(address, *removal, "--timeout", "1s", status=4)
         assert "only 1 of 2 voters" in nodes.operate(address, *removal, status=4)
+
+
+@pytest.mark.parametrize("change", ["slowdown", "stall"])
+def test_restore_ends_when_link_deteriorates(change, cleanup):
+    nodes = cleanup.enter_context(OperatedCluster(Network(megabits=20)))
+    create(nodes)
+    for number in range(6):
+        put(nodes, 0, f"k{number}", 1_000_000)
+    back_up(nodes)
+    nodes.restart_empty(range(3))
+    before = nodes.received_bytes(0)
+    restore = nodes.admin_address(2), "init", "--restore", "backup.roost"
+    pool = cleanup.enter_context(ThreadPoolExecutor())
+    result = pool.submit(nodes.operate, *restore, status=0 if change == "slowdown" else 7)
+    # By then, the parts of the backup have their full size.
+    wait_until(lambda: nodes.received_bytes(0) > before + 2_000_000, "the upload")
+    if change == "slowdown":
+        nodes.network.run(2, "tc qdisc change dev wan2 root tbf rate 1mbit burst 32k latency 50ms")
+    else:
+        # This drops the packets that exceed the burst, so only heartbeats leave the founder.
+        nodes.network.run(0, "tc qdisc change dev wan0 root tbf rate 20mbit burst 1400 limit 1m")
+    result.result()
