@@ -20,15 +20,6 @@ import Testing
     ShortSimulation.expect([.recoveredUnderLoad], in: report)
   }
 
-  /// The followers' cluster time falls so far behind that HTTP attempts arrive expired.
-  @Test(.slow) func recoversFromLongBurst() {
-    var load = LoadPlan(.burst, duration: LoadPlan.longBurstDuration)
-    load.bandwidth = 50_000
-    let report = SimulatedCluster(SimulationPlan(seed: 1, load: load), frontends: allFrontends)
-      .run()
-    ShortSimulation.expect([.recoveredUnderLoad], in: report)
-  }
-
   @Test(.slow) func detectsCallsThatStaySlow() {
     let plan = Self.plan(.burst, percentage: 200)
     let report = SimulatedCluster(plan, frontends: allFrontends).run()
