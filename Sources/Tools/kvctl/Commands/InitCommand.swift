@@ -263,7 +263,8 @@ private struct ClusterCreation {
     // A node learns the membership only from the state, and can't ask the others until then.
     guard !status.members.isEmpty else {
       return status.nodes.allSatisfy { node in
-        node.fault == nil && node.initialPeers.contains { $0.id != node.node && $0.isReachable }
+        let hearsFounder = node.initialPeers.first?.isReachable == true
+        return node.fault == nil && (node.leader != .zero || hearsFounder)
       }
     }
     let isLoading = status.leaderID != nil || status.nodes.contains { $0.committed > $0.applied }

@@ -37,7 +37,7 @@ SPARE = 3
 
 
 class OperatedCluster(DistantCluster):
-    """Three empty nodes and a spare host, whose members have not been initialized."""
+    """Three nodes that haven't been started, and a spare host."""
 
     def __init__(self, network):
         super().__init__(
@@ -51,6 +51,8 @@ class OperatedCluster(DistantCluster):
             autostart=False,
         )
         self.round_trip, self.needs_init = network.round_trip, False
+        # The nodes beyond this count start with `--join`.
+        self.peer_count = 3
         self.hosts.append(SPARE)
         self.data(SPARE).parent.mkdir()
         self.network.use_cubic()
@@ -61,9 +63,11 @@ class OperatedCluster(DistantCluster):
 
     def command(self, index):
         command = super().command(index)
-        if index == SPARE and not self.tls:
+        if not self.tls:
+            peers = "--peers", ",".join(self.endpoints[: self.peer_count])
+            joining = "--join", "--listen", self.endpoints[index]
             start = command.index("--peers")
-            command[start : start + 2] = "--join", "--listen", self.endpoints[index]
+            command[start : start + 2] = peers if index < self.peer_count else joining
         return command
 
     def farthest_follower(self, excluding=None):
@@ -302,3 +306,15 @@ def test_restore_ends_when_link_deteriorates(change, cleanup):
         # This drops the packets that exceed the burst, so only heartbeats leave the founder.
         nodes.network.run(0, "tc qdisc change dev wan0 root tbf rate 20mbit burst 1400 limit 1m")
     result.result()
+
+
+def test_restore_waits_for_endpoint_that_has_no_peers(cleanup):
+    nodes = cleanup.enter_context(OperatedCluster(Network(megabits=20)))
+    create(nodes)
+    put(nodes, 0, "k", 1_000_000)
+    back_up(nodes)
+    nodes.peer_count = 2
+    nodes.restart_empty(range(3))
+    nodes.network.run(0, "tc qdisc change dev wan0 root tbf rate 1mbit burst 32k latency 50ms")
+    endpoints = f"{nodes.admin_address(1)},{nodes.endpoints[2]}"
+    nodes.operate(endpoints, "init", "--restore", "backup.roost")
