@@ -121,7 +121,14 @@ package struct Diagnosis: Sendable {
   /// Checks a cluster in which no node that responded has a membership.
   private mutating func checkEmptyNodes(_ failures: [String: String]) {
     let impact = Self.rejection
-    let waiting = cluster.nodes.filter { $0.fault == nil }.map(\.node)
+    let healthy = cluster.nodes.filter { $0.fault == nil }
+    let joining = healthy.filter { $0.leader != .zero }.map(\.node)
+    let waiting = healthy.filter { $0.leader == .zero }.map(\.node)
+    if !joining.isEmpty {
+      let message = "\(HumanFormat.subject(joining)) receiving the cluster's data."
+      let problem = Problem(.partialView, .warning, message, advice: "Wait, or ask another node.")
+      add(problem.with(impact: "The state of the cluster is unknown until then."))
+    }
     for node in nodes where node.status != nil {
       if let problem = node.problem(.critical, hasLeader: true) {
         add(problem.with(impact: impact))

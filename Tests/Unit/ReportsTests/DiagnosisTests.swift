@@ -204,6 +204,14 @@ import Testing
     #expect(diagnosis.mainProblem?.command == "kvctl member replace 1")
   }
 
+  @Test func doesNotSuggestInitThroughEmptyNodeThatHasLeader() {
+    let diagnosis = Self.diagnose(Self.cluster([1])) {
+      Self.wipe(&$0[0])
+      $0[0].leader = NodeID(2)
+    }
+    #expect(diagnosis.problems.map(\.code) == [.partialView] && diagnosis.severity == .warning)
+  }
+
   @Test func takesElectionFromItsWinner() {
     let diagnosis = Self.diagnose {
       for (index, age) in [(0, 1), (1, 9)] {
